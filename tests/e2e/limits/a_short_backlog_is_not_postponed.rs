@@ -1,5 +1,5 @@
 //! Two providers each have a backlog of almost a minute, which is more than slow sites keep (ADR
-//! 11). The jobs stay while no other mail needs the window. Postponed jobs would return too late.
+//! 11). The jobs stay while no other mail needs the window. Postponing them would only cost writes.
 
 use std::time::Duration;
 

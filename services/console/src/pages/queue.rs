@@ -125,6 +125,7 @@ fn row(visit: &Visit, grouping: Grouping, row: &TopRow) -> Vec<Html> {
 
 fn limit(row: &TopRow) -> Html {
     let (tone, name) = match row.limit() {
+        Limit::Unspecified if row.waiting > 0 => (Tone::Neutral, "Its turn in a worker"),
         Limit::Unspecified => return muted("Nothing"),
         Limit::Time => (Tone::Neutral, "Scheduled for later"),
         Limit::Rate => (Tone::Warning, "Our rate limit"),

@@ -125,6 +125,7 @@ fn limit(row: &TopRow, now: Timestamp) -> String {
         false => format!("{text}: {detail}"),
     };
     match row.limit() {
+        Limit::Unspecified if row.waiting > 0 => "its turn in a worker".to_owned(),
         Limit::Unspecified => "-".to_owned(),
         Limit::Rate => with("our rate limit"),
         Limit::Connections => with("our connection limit"),

@@ -1,0 +1,236 @@
+//! Postponed mail stands still while it may not leave, and is recalled as soon as it may (ADR 73). Its own timer would
+//! bring it back only after hours.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use api::v1::{EventKind, SubmitRequest};
+use futures_util::TryStreamExt as _;
+use mailsim::config::{RawDownWindow, RawProvider};
+use model::{Clock as _, SystemClock, Timestamp};
+use tests::{
+    Books, Cluster, PATIENCE, Setup, bulk, eventually, limited, provider, sized, submit_all,
+};
+use tokio::time::{sleep, timeout};
+
+use crate::PROGRAM;
+use crate::support::broker;
+use crate::support::drained::drained;
+
+const TIMEOUT: Duration = Duration::from_secs(900);
+/// In `make proof`: the longest time without mail while some may leave, in seconds.
+const MAX_GAP: f64 = 10.0;
+const WORKERS: [&str; 3] = ["worker-1", "worker-2", "worker-3"];
+
+/// The messages of a backlog: several times what a worker keeps.
+fn backlog() -> usize {
+    sized(600, 100_000)
+}
+
+fn setup() -> Setup {
+    Setup::new(PROGRAM).with_cluster_lanes().administered().configured(|config| {
+        config.delivery.window = sized(1000, config.delivery.window);
+    })
+}
+
+#[tokio::test]
+async fn a_backlog_outlives_its_worker_and_leaves_when_its_limit_rises() -> anyhow::Result<()> {
+    let setup = setup().configured(|config| {
+        let mut capped = limited("capped", 1);
+        capped.limits.rate = Some("20/d".into());
+        config.delivery.providers = vec![capped];
+        config.mailsim.providers = vec![provider("capped")];
+    });
+    let mut cluster = setup.start_with(WORKERS.len()).await?;
+    cluster.shared_out(&WORKERS, PATIENCE).await?;
+    let mut books = submit(&cluster, 0, backlog(), |_| "capped.example".into()).await?;
+    stands_still(&cluster).await?;
+    assert!(cluster.ledger()?.len() <= 20);
+    let top = cluster.administer("top").await?;
+    assert!(top.contains("our cap: 20/d"), "{top}");
+
+    let subjects = broker::subjects(cluster.nats_url()?).await?;
+    let lane = subjects.iter().find_map(|subject| subject.strip_prefix("dw.b.")?.split('.').next());
+    let lane = lane.context("no waitlist")?.to_owned();
+    let has_lane = |worker: &&str| cluster.leased(worker).is_ok_and(|lanes| lanes.contains(&lane));
+    let owner = WORKERS.into_iter().find(has_lane).context("no worker has the lane")?;
+    cluster.kill(owner).await?;
+    cluster.administer("limit set capped --rate 100000/s --rate 10000000/d").await?;
+    all_arrive_once(&cluster, &mut books).await?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_backlog_leaves_when_its_pool_is_back() -> anyhow::Result<()> {
+    const PROVIDERS: usize = 30;
+    let setup = setup().allowing("source does not work, skipping it").configured(|config| {
+        config.mailsim.providers = (0..PROVIDERS).map(|at| provider(&format!("p{at}"))).collect();
+    });
+    let mut cluster = setup.start_with(0).await?;
+    cluster.administer("source set main --address 192.0.2.1").await?;
+    cluster.administer("pool set default main").await?;
+    cluster.start_workers(sized(1, WORKERS.len())).await?;
+    let domain = |number| format!("p{}.example", number % PROVIDERS);
+    let mut books = submit(&cluster, 0, backlog(), domain).await?;
+    stands_still(&cluster).await?;
+    assert_eq!(cluster.ledger()?, []);
+
+    cluster.administer("source set main --address 127.0.9.1").await?;
+    let back = SystemClock.now();
+    all_arrive_once(&cluster, &mut books).await?;
+    ensure_no_gap(&cluster, "", back)?;
+    cluster.finish().await
+}
+
+/// A few jobs are attempted, and keep their retry schedule. The others wait for the next probe.
+#[tokio::test]
+async fn a_backlog_leaves_when_its_provider_is_back() -> anyhow::Result<()> {
+    let setup = setup().configured(|config| {
+        let down = vec![RawDownWindow { from: "0s".into(), until: sized("40s", "10min").into() }];
+        config.mailsim.providers = vec![RawProvider { down, ..provider("down") }];
+        config.delivery.retry_delays = vec!["1h".into()];
+    });
+    let mut cluster = setup.start_with(0).await?;
+    let mut events = cluster.api(0)?.events().await?;
+    submit(&cluster, 0, backlog(), |_| "down.example".into()).await?;
+    cluster.start_workers(sized(1, WORKERS.len())).await?;
+    let (mut tried, mut delivered) = (HashSet::new(), HashSet::new());
+    while tried.len() < backlog() {
+        let event = timeout(TIMEOUT, events.try_next()).await??.context("no more events")?;
+        if event.kind() == EventKind::Delivered {
+            delivered.insert(event.recipient.clone());
+        }
+        if matches!(event.kind(), EventKind::Delivered | EventKind::Deferred) {
+            ensure!(tried.insert(event.recipient), "a deferred job was recalled");
+        }
+    }
+    let arrived: Vec<String> = cluster.ledger()?.into_iter().map(|entry| entry.recipient).collect();
+    println!("{} of {} were deferred", backlog() - arrived.len(), backlog());
+    ensure!(arrived.len() == delivered.len() && arrived.iter().all(|to| delivered.contains(to)));
+    ensure!(arrived.len() > backlog() * sized(50, 95) / 100, "only {} arrived", arrived.len());
+    let first = cluster.ledger()?.first().context("nothing arrived")?.time;
+    ensure_no_gap(&cluster, "", first)?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn postponed_tenants_take_turns() -> anyhow::Result<()> {
+    let (first, second) = (sized(700, 8000), sized(250, 2000));
+    let setup = setup().tenant("globex").configured(|config| {
+        config.delivery.window = sized(400, config.delivery.window);
+        config.delivery.providers = vec![limited("limited", sized(20, 100))];
+        config.mailsim.providers = vec![provider("limited")];
+    });
+    let mut cluster = setup.start_with(0).await?;
+    submit(&cluster, 0, first, |_| "limited.example".into()).await?;
+    submit(&cluster, 1, second, |_| "limited.example".into()).await?;
+    cluster.start_workers(1).await?;
+    let is_second = eventually("the second tenant's mail arrives", TIMEOUT, async || {
+        let ledger = cluster.ledger()?.into_iter();
+        let is_second: Vec<bool> = ledger.map(|one| one.recipient.starts_with("t1-")).collect();
+        Ok((is_second.iter().filter(|is| **is).count() == second).then_some(is_second))
+    })
+    .await?;
+    let span = is_second.iter().position(|is| *is).zip(is_second.iter().rposition(|is| *is));
+    let (from, to) = span.context("nothing arrived")?;
+    let share = second as f64 / (to - from + 1) as f64;
+    println!("the second tenant had {:.0} % from its first message to its last", share * 100.0);
+    ensure!((0.35..0.65).contains(&share), "{share}");
+    cluster.logged("worker-1", "site is slow, jobs postponed").await?;
+    cluster.finish().await
+}
+
+/// A campaign of a real shape, with the defaults: three large providers, of which one is down, and a long tail.
+#[tokio::test]
+#[ignore = "sends 200,000 messages: make proof"]
+async fn a_healthy_provider_always_gets_mail() -> anyhow::Result<()> {
+    const TAIL: usize = 200;
+    let count = tests::backlog();
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
+        let down = vec![RawDownWindow { from: "0s".into(), until: "1000h".into() }];
+        let large = [RawProvider { down, ..provider("big0") }, provider("big1"), provider("big2")];
+        let tail = (0..TAIL).map(|number| provider(&format!("p{number}")));
+        config.mailsim.providers = large.into_iter().chain(tail).collect();
+        config.delivery.retry_delays = vec!["1h".into()];
+    });
+    let cluster = setup.start_with(WORKERS.len()).await?;
+    let domain = |number: usize| match number % 20 {
+        0..7 => "big0.example".to_owned(),
+        7..9 => "big1.example".to_owned(),
+        9..11 => "big2.example".to_owned(),
+        _ => format!("d{}.p{}.example", number / 20 % 100, number / 7 % TAIL),
+    };
+    let (mut arrivals, mut arrived) = (cluster.arrivals()?, 0);
+    let began = SystemClock.now();
+    submit(&cluster, 0, count, domain).await?;
+    let healthy = (0..count).filter(|number| number % 20 >= 7).count();
+    eventually("all mail for healthy providers arrives", TIMEOUT, async || {
+        arrived += arrivals.more()?.len();
+        Ok((arrived >= healthy).then_some(()))
+    })
+    .await?;
+    ensure_no_gap(&cluster, "big1.example", began)?;
+    ensure_no_gap(&cluster, "big2.example", began)?;
+    stands_still(&cluster).await?;
+    cluster.finish().await
+}
+
+/// Submits `count` bulk messages as tenant number `tenant`. `domain` gives the domain of each.
+async fn submit(
+    cluster: &Cluster,
+    tenant: usize,
+    count: usize,
+    domain: impl Fn(usize) -> String,
+) -> anyhow::Result<Books> {
+    let recipient = |number| format!("t{tenant}-{number}@{}", domain(number));
+    let recipients: Vec<String> = (0..count).map(recipient).collect();
+    let request = |some: &[String]| SubmitRequest { recipients: some.to_vec(), ..bulk(&some[0]) };
+    let mut books = Books::default();
+    let requests = recipients.chunks(50).map(request);
+    submit_all(&cluster.api(tenant)?, requests, |answer| books.accepted(answer)).await?;
+    Ok(books)
+}
+
+/// Waits until mail is postponed, and hardly anything has been written to the streams of deferred jobs for a while.
+async fn stands_still(cluster: &Cluster) -> anyhow::Result<()> {
+    // A provider that is down gets a probe every four seconds from each worker, and each probe defers a job.
+    let (span, probes) = (Duration::from_secs(sized(8, 60)), sized(0, 100));
+    let url = cluster.nats_url()?;
+    let writes = async || {
+        let streams = broker::streams(url).await?.into_iter();
+        let deferred = streams.filter(|(name, _)| name.starts_with("DB-"));
+        anyhow::Ok(deferred.map(|(_, info)| info.state.last_sequence).sum::<u64>())
+    };
+    eventually("postponed mail stands still", TIMEOUT, async || {
+        let before = writes().await?;
+        sleep(span).await;
+        let is_pulled = broker::undelivered(url, &["B-", "DB-"]).await? == 0;
+        Ok((before > 0 && is_pulled && writes().await? <= before + probes).then_some(()))
+    })
+    .await
+}
+
+/// Compares the events with the ledger. Nothing is left in the queue, not even a ticket.
+async fn all_arrive_once(cluster: &Cluster, books: &mut Books) -> anyhow::Result<()> {
+    let (count, mut events) = (books.accepted_count(), cluster.api(0)?.events().await?);
+    books.read_until_ended(count, &mut events, TIMEOUT).await?;
+    drained(cluster.nats_url()?).await?;
+    let reconciled = books.reconcile(cluster.ledger()?);
+    assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
+    assert!(reconciled.duplicates.is_empty(), "{:#?}", reconciled.duplicates);
+    assert_eq!(reconciled.endings, [("EVENT_KIND_DELIVERED", count)].into());
+    Ok(())
+}
+
+/// Prints the longest time without mail for `domain`, from `since` to its last message. Only `make proof` limits it.
+fn ensure_no_gap(cluster: &Cluster, domain: &str, since: Timestamp) -> anyhow::Result<()> {
+    let ledger = cluster.ledger()?.into_iter().filter(|entry| entry.recipient.ends_with(domain));
+    let mut times: Vec<Timestamp> = ledger.map(|entry| entry.time).chain([since]).collect();
+    times.sort();
+    let gaps = times.windows(2).map(|pair| pair[1].duration_since(pair[0]).as_secs_f64());
+    let gap = gaps.fold(0.0, f64::max);
+    println!("{} messages {domain}, at most {gap:.1} s apart", times.len() - 1);
+    ensure!(gap <= sized(f64::INFINITY, MAX_GAP), "no mail for {gap:.1} s");
+    Ok(())
+}
