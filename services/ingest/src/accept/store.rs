@@ -153,7 +153,8 @@ impl Acceptor {
             EarlierCall::Unknown => self.lanes.regular_lane(job),
             EarlierCall::None | EarlierCall::Accepted => self.lanes.choose(job),
         };
-        let _permit = copies.acquire(size(job), lane.stream(job.class, Stage::Ready)).await;
+        let weight = copies.weight(job.class, size(job));
+        let _permit = copies.acquire(weight, lane.stream(job.class, Stage::Ready)).await;
         if Sabotage::AnswerBeforeStored.is_on() {
             self.make_ready_detached(job);
             return Ok(());

@@ -1,4 +1,7 @@
 //! Reserves memory for copies: until it is stored, each recipient's job has a copy of the content.
+//!
+//! This also makes bulk mail give way. Only a few of its jobs are stored at a time, so a burst waits in its clients, and
+//! not in front of urgent mail and of the worker (ADR 25).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,6 +14,8 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 /// minimum fits a large copy.
 const MAX_KIB_PER_STREAM: usize = 8 << 10;
 const MIN_KIB_PER_STREAM: usize = 512;
+/// The most bulk jobs that are being stored in one stream. They fill one NATS message (ADR 18).
+const MAX_BULK_JOBS: usize = 64;
 /// The bytes of a job without its content and tags.
 const JOB_OVERHEAD: usize = 512;
 
@@ -57,6 +62,14 @@ pub(crate) struct Copies<'a> {
 }
 
 impl Copies<'_> {
+    /// The bytes to acquire for a ready job of `class` with this size.
+    pub(crate) fn weight(&self, class: Class, bytes: usize) -> usize {
+        match class {
+            Class::Transactional => bytes,
+            Class::Bulk => bytes.max(((self.memory.kib_per_stream as usize) << 10) / MAX_BULK_JOBS),
+        }
+    }
+
     /// Waits for a permit to publish `bytes` to `stream`.
     pub(crate) async fn acquire(
         &self,
@@ -91,6 +104,19 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_few_bulk_jobs_are_stored_at_a_time() {
+        for (class, expected) in [(Class::Bulk, MAX_BULK_JOBS), (Class::Transactional, 8 << 10)] {
+            let memory = CopyMemory::with_kib_per_stream(8 << 10);
+            let (copies, mut permits) = (memory.for_message(), Vec::new());
+            let next = || copies.acquire(copies.weight(class, 1 << 10), "a stream".to_owned());
+            while let Ok(permit) = timeout(Duration::from_secs(60), next()).await {
+                permits.push(permit);
+            }
+            assert_eq!(permits.len(), expected);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_stuck_stream_delays_no_other() {
