@@ -1,13 +1,15 @@
 //! A process has one vital watch for each bucket. No write loses another, or replaces a record that it cannot read.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use model::{Clock, SystemClock};
 use postrider::local::Service;
 use queue::{BucketName, ChangeError, Queue};
-use records::{Directory, Kind, Records};
+use records::{Directory, Kind, Leader, Records};
 use runtime::{Shutdown, Tasks};
 use tests::{Cluster, PATIENCE, Setup, eventually};
 use tokio::time::timeout;
@@ -67,14 +69,47 @@ async fn all_services_share_one_watch_for_each_bucket() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
+/// The nats-server has lost its data after the process has set the queue up, and before it has loaded its records.
+#[tokio::test]
+async fn a_start_does_not_wait_for_a_bucket_that_nobody_creates() -> anyhow::Result<()> {
+    let cluster = Setup::new(PROGRAM).saying_anything().start().await?;
+    let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
+    assert!(queue.missing().await?.contains("KV_webhooks"));
+    let tasks = Tasks::new(Shutdown::default());
+    let counts: Directory<Count> = timeout(PATIENCE, records_in(&queue, &tasks).follow()).await?;
+    counts.set("test", &Count(1)).await?;
+    tasks.shutdown().request();
+    cluster.finish().await
+}
+
 #[tokio::test]
 async fn a_watch_that_fails_ends_the_services() -> anyhow::Result<()> {
     let (cluster, queue) = empty_queue().await?;
-    let (background, services) = (Tasks::new(Shutdown::default()), Shutdown::default());
+    let services = Shutdown::default();
+    let background = Tasks::outliving(&services);
     Records::new(&queue, &background, &services).follow::<Count>().await;
     queue.bucket(Count::BUCKET).put("a", "panic".into(), None).await?;
     timeout(PATIENCE, services.requested()).await.context("the services go on")?;
     assert!(background.failure().is_some());
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_leader_renews_a_lease_that_the_server_has_lost() -> anyhow::Result<()> {
+    let (cluster, queue) = empty_queue().await?;
+    let (watches, tasks) = (Tasks::new(Shutdown::default()), Tasks::new(Shutdown::default()));
+    let (records, bucket) = (records_in(&queue, &watches), queue.bucket(BucketName::Leaders));
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let leader = Leader::start(&records, "test", &clock, &tasks).await;
+    timeout(PATIENCE, leader.during(async {})).await.context("nobody leads")?;
+
+    // No watch reports a lost write.
+    watches.shutdown().request();
+    watches.finish(PATIENCE).await?;
+    bucket.remove("test", None).await?;
+    eventually("the lease is stored again", PATIENCE, async || Ok(bucket.read("test").await?))
+        .await?;
+    tasks.shutdown().request();
     cluster.finish().await
 }
 
