@@ -18,10 +18,13 @@ use crate::PROGRAM;
 use crate::support::broker;
 use crate::support::drained::drained;
 
-const TIMEOUT: Duration = Duration::from_secs(900);
 /// In `make proof`: the longest time without mail while some may leave, in seconds.
 const MAX_GAP: f64 = 10.0;
 const WORKERS: [&str; 3] = ["worker-1", "worker-2", "worker-3"];
+
+fn patience() -> Duration {
+    Duration::from_secs(sized(200, 1800))
+}
 
 /// The messages of a backlog: several times what a worker keeps.
 fn backlog() -> usize {
@@ -97,7 +100,7 @@ async fn a_backlog_leaves_when_its_provider_is_back() -> anyhow::Result<()> {
     cluster.start_workers(sized(1, WORKERS.len())).await?;
     let (mut tried, mut delivered) = (HashSet::new(), HashSet::new());
     while tried.len() < backlog() {
-        let event = timeout(TIMEOUT, events.try_next()).await??.context("no more events")?;
+        let event = timeout(patience(), events.try_next()).await??.context("no more events")?;
         if event.kind() == EventKind::Delivered {
             delivered.insert(event.recipient.clone());
         }
@@ -114,6 +117,33 @@ async fn a_backlog_leaves_when_its_provider_is_back() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
+/// Nothing is recalled, so the jobs must come back by themselves. Their tickets go too.
+#[tokio::test]
+async fn a_backlog_that_may_not_leave_expires() -> anyhow::Result<()> {
+    const MESSAGES: usize = 600;
+    let setup = setup().configured(|config| {
+        let mut capped = limited("capped", 1);
+        capped.limits.rate = Some("1/d".into());
+        config.delivery.providers = vec![capped];
+        config.mailsim.providers = vec![provider("capped")];
+        config.delivery.window = 1000;
+    });
+    let cluster = setup.start_with(1).await?;
+    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let brief = |number| SubmitRequest {
+        lifetime_seconds: 30,
+        ..bulk(&format!("to{number}@capped.example"))
+    };
+    submit_all(&api, (0..MESSAGES).map(brief), |answer| books.accepted(answer)).await?;
+    books.read_until_ended(MESSAGES, &mut api.events().await?, patience()).await?;
+    cluster.logged("worker-1", "site is slow, jobs postponed").await?;
+    drained(cluster.nats_url()?).await?;
+    let reconciled = books.reconcile(cluster.ledger()?);
+    assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
+    assert_eq!(reconciled.endings["EVENT_KIND_EXPIRED"], MESSAGES - cluster.ledger()?.len());
+    cluster.finish().await
+}
+
 #[tokio::test]
 async fn postponed_tenants_take_turns() -> anyhow::Result<()> {
     let (first, second) = (sized(700, 8000), sized(250, 2000));
@@ -126,7 +156,7 @@ async fn postponed_tenants_take_turns() -> anyhow::Result<()> {
     submit(&cluster, 0, first, |_| "limited.example".into()).await?;
     submit(&cluster, 1, second, |_| "limited.example".into()).await?;
     cluster.start_workers(1).await?;
-    let is_second = eventually("the second tenant's mail arrives", TIMEOUT, async || {
+    let is_second = eventually("the second tenant's mail arrives", patience(), async || {
         let ledger = cluster.ledger()?.into_iter();
         let is_second: Vec<bool> = ledger.map(|one| one.recipient.starts_with("t1-")).collect();
         Ok((is_second.iter().filter(|is| **is).count() == second).then_some(is_second))
@@ -165,7 +195,7 @@ async fn a_healthy_provider_always_gets_mail() -> anyhow::Result<()> {
     let began = SystemClock.now();
     submit(&cluster, 0, count, domain).await?;
     let healthy = (0..count).filter(|number| number % 20 >= 7).count();
-    eventually("all mail for healthy providers arrives", TIMEOUT, async || {
+    eventually("all mail for healthy providers arrives", patience(), async || {
         arrived += arrivals.more()?.len();
         Ok((arrived >= healthy).then_some(()))
     })
@@ -202,7 +232,7 @@ async fn stands_still(cluster: &Cluster) -> anyhow::Result<()> {
         let deferred = streams.filter(|(name, _)| name.starts_with("DB-"));
         anyhow::Ok(deferred.map(|(_, info)| info.state.last_sequence).sum::<u64>())
     };
-    eventually("postponed mail stands still", TIMEOUT, async || {
+    eventually("postponed mail stands still", patience(), async || {
         let before = writes().await?;
         sleep(span).await;
         let is_pulled = broker::undelivered(url, &["B-", "DB-"]).await? == 0;
@@ -214,7 +244,7 @@ async fn stands_still(cluster: &Cluster) -> anyhow::Result<()> {
 /// Compares the events with the ledger. Nothing is left in the queue, not even a ticket.
 async fn all_arrive_once(cluster: &Cluster, books: &mut Books) -> anyhow::Result<()> {
     let (count, mut events) = (books.accepted_count(), cluster.api(0)?.events().await?);
-    books.read_until_ended(count, &mut events, TIMEOUT).await?;
+    books.read_until_ended(count, &mut events, patience()).await?;
     drained(cluster.nats_url()?).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);

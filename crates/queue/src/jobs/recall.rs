@@ -89,8 +89,16 @@ impl WaitlistReader {
         self.has_more || self.listed.iter().map(|listed| listed.jobs).sum::<usize>() > jobs
     }
 
+    /// Whether its next schedule has fired by itself. A recall of no jobs removes such tickets, which would otherwise
+    /// pile up during a long outage.
+    pub fn is_stale(&self) -> bool {
+        self.listed.front().is_some_and(|next| next.at <= SystemClock.now())
+    }
+
     /// Takes the next schedules: the fewest that have this many `jobs`.
     fn take(&mut self, jobs: usize) -> Vec<Listed> {
+        let now = SystemClock.now();
+        self.listed.retain(|listed| listed.at > now);
         let mut taken = 0;
         let next = self.listed.iter().take(MAX_SCHEDULES).take_while(|listed| {
             let is_needed = taken < jobs;

@@ -141,9 +141,13 @@ impl Served {
         }
     }
 
+    /// The position of the reader that has its turn, and how many jobs it should recall.
     fn next(&self) -> Option<(usize, usize)> {
-        let tenants = self.readers.iter().map(|(tenant, _)| *tenant);
-        if self.has_failed { None } else { self.demand.next(tenants) }
+        if self.has_failed {
+            return None;
+        }
+        let stale = || Some((self.readers.iter().position(|(_, reader)| reader.is_stale())?, 0));
+        self.demand.next(self.readers.iter().map(|(tenant, _)| *tenant)).or_else(stale)
     }
 
     /// Recalls `jobs` by the reader at `position`.

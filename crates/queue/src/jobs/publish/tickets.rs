@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use async_nats::HeaderMap;
-use model::Class;
+use model::{Class, Timestamp};
 
+use super::overdue::due_at;
 use crate::nats::commit::Entry;
 use crate::{Lane, Waitlist};
 
@@ -21,6 +22,8 @@ pub(crate) const RECALLED: &str = "Postrider-Recalled";
 pub(crate) struct Listed {
     pub(crate) subject: String,
     pub(crate) jobs: usize,
+    /// When it fires by itself.
+    pub(crate) at: Timestamp,
 }
 
 /// The tickets of one commit: one for each waitlist.
@@ -32,8 +35,10 @@ impl Tickets {
     pub(super) fn list(&mut self, waitlist: Option<Waitlist>, schedule: &mut Entry, jobs: usize) {
         if let Some(waitlist) = waitlist {
             schedule.headers.insert(WAITLIST, waitlist.to_string());
+            let (subject, at) =
+                (&schedule.subject, due_at(&schedule.headers).unwrap_or_default().as_second());
             // Writing to a string cannot fail.
-            let _ = writeln!(self.0.entry(waitlist).or_default(), "{jobs} {}", schedule.subject);
+            let _ = writeln!(self.0.entry(waitlist).or_default(), "{jobs} {at} {subject}");
         }
     }
 
@@ -51,8 +56,10 @@ impl Tickets {
 /// The schedules on a ticket.
 pub(crate) fn decode(ticket: &[u8]) -> impl Iterator<Item = Listed> {
     str::from_utf8(ticket).unwrap_or_default().lines().filter_map(|line| {
-        let (jobs, subject) = line.split_once(' ')?;
-        Some(Listed { subject: subject.to_owned(), jobs: jobs.parse().ok()? })
+        let mut words = line.split(' ');
+        let jobs = words.next()?.parse().ok()?;
+        let at = Timestamp::from_second(words.next()?.parse().ok()?).ok()?;
+        Some(Listed { subject: words.next()?.to_owned(), jobs, at })
     })
 }
 
