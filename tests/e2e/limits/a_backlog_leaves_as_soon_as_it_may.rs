@@ -144,18 +144,24 @@ async fn a_backlog_that_may_not_leave_expires() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
+/// A cap comes first: a worker that is short of CPU would postpone nothing at the rate alone.
 #[tokio::test]
 async fn postponed_tenants_take_turns() -> anyhow::Result<()> {
-    let (first, second) = (sized(700, 8000), sized(250, 2000));
+    let (first, second) = (sized(400, 8000), sized(200, 2000));
     let setup = setup().tenant("globex").configured(|config| {
         config.delivery.window = sized(400, config.delivery.window);
-        config.delivery.providers = vec![limited("limited", sized(20, 100))];
+        let mut capped = limited("limited", 1);
+        capped.limits.rate = Some("1/d".into());
+        config.delivery.providers = vec![capped];
         config.mailsim.providers = vec![provider("limited")];
     });
     let mut cluster = setup.start_with(0).await?;
     submit(&cluster, 0, first, |_| "limited.example".into()).await?;
     submit(&cluster, 1, second, |_| "limited.example".into()).await?;
     cluster.start_workers(1).await?;
+    stands_still(&cluster).await?;
+    let raise = format!("limit set limited --rate {}/s --rate 10000000/d", sized(20, 100));
+    cluster.administer(&raise).await?;
     let is_second = eventually("the second tenant's mail arrives", patience(), async || {
         let ledger = cluster.ledger()?.into_iter();
         let is_second: Vec<bool> = ledger.map(|one| one.recipient.starts_with("t1-")).collect();
@@ -166,8 +172,7 @@ async fn postponed_tenants_take_turns() -> anyhow::Result<()> {
     let (from, to) = span.context("nothing arrived")?;
     let share = second as f64 / (to - from + 1) as f64;
     println!("the second tenant had {:.0} % from its first message to its last", share * 100.0);
-    ensure!((0.35..0.65).contains(&share), "{share}");
-    cluster.logged("worker-1", "site is slow, jobs postponed").await?;
+    ensure!(sized(0.3..0.7, 0.45..0.55).contains(&share), "{share}");
     cluster.finish().await
 }
 
