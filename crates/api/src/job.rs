@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use model::{
     Address, Body, Dsn, Job, JobId, Labels, MessageId, Packing, Postponement, RecipientKey,
+    SharedBody,
 };
 use prost::Message as _;
 
@@ -51,7 +52,13 @@ impl DecodeError {
 pub fn encode_job(job: &Job) -> Vec<u8> {
     let body = match &job.body {
         Body::Inline(content) => internal::job::Body::Inline(content.clone()),
-        Body::Blob(name) => internal::job::Body::Blob(internal::Blob { name: name.clone() }),
+        Body::Shared(SharedBody { name, jobs, position }) => {
+            internal::job::Body::Shared(internal::SharedBody {
+                name: name.clone(),
+                jobs: *jobs,
+                position: *position,
+            })
+        }
     };
     let packing = match job.packing {
         Packing::Plain => internal::Packing::Unspecified,
@@ -130,7 +137,9 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
     };
     let body = match wire.body.ok_or(Field("body"))? {
         internal::job::Body::Inline(content) => Body::Inline(content),
-        internal::job::Body::Blob(blob) => Body::Blob(blob.name),
+        internal::job::Body::Shared(internal::SharedBody { name, jobs, position }) => {
+            Body::Shared(SharedBody { name, jobs, position })
+        }
     };
     let recipient: Address = wire.recipient.parse().map_err(|_| Field("recipient"))?;
     Ok(Job {
@@ -249,6 +258,13 @@ mod tests {
             let job = Job { packing, ..job() };
             assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
         }
+    }
+
+    #[test]
+    fn a_job_keeps_its_position_among_those_that_share_its_body() {
+        let body = Body::Shared(SharedBody { name: "a name".into(), jobs: 1000, position: 7 });
+        let job = Job { body, ..job() };
+        assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
     }
 
     #[test]

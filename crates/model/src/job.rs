@@ -71,8 +71,19 @@ pub struct Dsn {
 pub enum Body {
     /// In the job itself.
     Inline(Bytes),
-    /// In the store of bodies, under this name.
-    Blob(String),
+    /// In the store of bodies, once for all jobs of the message.
+    Shared(SharedBody),
+}
+
+/// A job's reference to a body that is stored apart from it (ADR 74).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharedBody {
+    /// The body's name in the store.
+    pub name: String,
+    /// The number of jobs that need it.
+    pub jobs: u32,
+    /// Which of them this job is, from 0.
+    pub position: u32,
 }
 
 /// A reason to put a job back without an attempt, of which only the worker knows.

@@ -80,7 +80,7 @@ impl QueueError {
 
 /// Whether `error` itself is a timeout. The NATS client has an error type for each kind of request.
 fn is_timeout(error: &(dyn Error + 'static)) -> bool {
-    use jetstream::{context, kv, object_store, stream};
+    use jetstream::{context, kv, stream};
     macro_rules! is_any_of {
         ($($kind:path),* $(,)?) => {
             $(error.downcast_ref::<async_nats::error::Error<_>>().map(async_nats::error::Error::kind) == Some($kind))||*
@@ -102,10 +102,6 @@ fn is_timeout(error: &(dyn Error + 'static)) -> bool {
             kv::EntryErrorKind::TimedOut,
             kv::UpdateErrorKind::TimedOut,
             kv::WatchErrorKind::TimedOut,
-            object_store::DeleteErrorKind::TimedOut,
-            object_store::GetErrorKind::TimedOut,
-            object_store::InfoErrorKind::TimedOut,
-            object_store::PutErrorKind::TimedOut,
         )
 }
 
@@ -256,17 +252,14 @@ pub enum SetupError {
     },
     /// The streams' limits do not fit into a server's storage.
     #[error(
-        "nats.ready_bytes ({ready}) and nats.event_bytes ({events}) are together more than half of the smallest \
-         nats-server's file storage, which is {half}: lower them, or raise max_file_store in every server's jetstream \
-         block, where its disk is larger"
+        "nats.event_bytes ({events}) is more than a quarter of the smallest nats-server's file storage, which is \
+         {quarter}: lower it, or raise max_file_store in every server's jetstream block, where its disk is larger"
     )]
     OverBudget {
-        /// The storage limit for ready jobs.
-        ready: ByteSize,
         /// The storage limit for events.
         events: ByteSize,
-        /// Half of the smallest server's storage.
-        half: ByteSize,
+        /// A quarter of the smallest server's storage.
+        quarter: ByteSize,
     },
     /// Fewer servers were asked than the cluster has.
     #[error(

@@ -6,7 +6,8 @@
 //! [`Queue`] connects, with [`Settings`], and hands out everything else:
 //!
 //! - `lanes`: which lane a job waits in, and which worker pulls it.
-//! - `jobs`: publishes jobs ([`Publisher`]), pulls them ([`Puller`]), and recalls postponed ones ([`Waitlists`]).
+//! - `jobs`: publishes jobs ([`Publisher`]), pulls them ([`Puller`]), and makes waiting ones due ([`Waitlists`],
+//!   [`Calendar`]).
 //! - `stores`: the streams and buckets for events, bodies, records, suppressions, reports and webhooks.
 //! - `inspect`: counts and finds waiting mail without pulling it.
 //! - `cluster`: lets the processes of an installation find and query each other.
@@ -42,6 +43,7 @@ pub use error::{QueueError, SetupError};
 pub use inspect::backlogs::{Backlog, Backlogs};
 pub use inspect::census::{Census, Place, Scope};
 pub use inspect::selected::IsSelected;
+pub use jobs::calendar::Calendar;
 pub use jobs::publish::Publisher;
 pub use jobs::publish::scheduled_batch::{Batching, ScheduledBatch};
 pub use jobs::publish::schedules::Due;
@@ -57,7 +59,7 @@ pub use lanes::waitlist::{Tag, Waitlist};
 pub use nats::dial::{AddressError, check_monitor, check_servers};
 pub use queue::Queue;
 pub use settings::{Settings, SyncPolicy};
-pub use stores::blobs::Blobs;
+pub use stores::bodies::{PutError, SharedBodies};
 pub use stores::bucket::{Bucket, BucketName, BucketUpdate, ChangeError, Listing};
 pub use stores::cancellations::{Cancellations, Canceller};
 pub use stores::contents::{AdmittedContent, ContentRoom, Contents, PulledContent};
@@ -66,7 +68,6 @@ pub use stores::dmarc::DmarcStore;
 pub use stores::events::compression::decompress_events;
 pub use stores::events::{Encode, EventReader, EventRecorder, RecordedBatch, Since};
 pub use stores::failures::{Failures, PulledFailure, StoredFailure};
-pub use stores::large_bodies::{LargeBodies, LargeBody, PutError};
 pub use stores::opt_outs::OptOuts;
 pub use stores::reports::{PulledReport, Reports};
 pub use stores::retention::Retention;

@@ -14,14 +14,14 @@ use tokio::time::Instant;
 use crate::cluster::{heartbeats, ingests};
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
+use crate::stores::bodies::Shares;
 use crate::stores::dmarc::DmarcStore;
-use crate::stores::large_bodies::Shares;
 use crate::stores::streams::EVENTS;
 use crate::{
-    Backlogs, Blobs, Bucket, BucketName, Cancellations, Canceller, Census, ClusterStatus, Encode,
+    Backlogs, Bucket, BucketName, Cancellations, Canceller, Census, ClusterStatus, Encode,
     EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, OptOuts, Outboxes,
-    Peers, Publisher, Puller, QueueError, Reports, Retention, Running, Settings, SetupError, Stage,
-    SuppressionStore, SuppressionUpdate, Usage,
+    Peers, Publisher, Puller, QueueError, Reports, Retention, Running, Settings, SetupError,
+    SharedBodies, Stage, SuppressionStore, SuppressionUpdate, Usage,
 };
 
 /// How long a stream may be unavailable, for example during a leader election.
@@ -81,7 +81,7 @@ impl Queue {
     }
 
     /// Asks every server whether it syncs before it acknowledges, unless [`SyncPolicy`](crate::SyncPolicy) forbids
-    /// it, and how full it is. Tenants' shares for large bodies follow the storage that they report.
+    /// it, and how full it is. Tenants' shares for bodies follow the storage that they report.
     pub async fn check(&self) -> Result<ClusterStatus, SetupError> {
         let status = crate::checks::durability::check(&self.settings).await?;
         if let Some(storage) = status.smallest_storage {
@@ -90,7 +90,7 @@ impl Queue {
         Ok(status)
     }
 
-    /// Returns an error if the limits of the streams are more than half of the smallest server's storage. Does
+    /// Returns an error if the limit of events is more than a quarter of the smallest server's storage. Does
     /// nothing if the servers were not asked.
     pub fn check_budget(&self, status: &ClusterStatus) -> Result<(), SetupError> {
         match status.smallest_storage {
@@ -263,13 +263,13 @@ impl Queue {
         Failures::new(self.jetstream.clone(), self.publisher(), &self.settings)
     }
 
-    /// Opens the stores of bodies on a dedicated connection, so that a large body does not delay
+    /// Opens the store of bodies on a dedicated connection, so that a large body does not delay
     /// jobs. Also, while nats-server (2.15.1) deletes a body, it reads nothing else from that
     /// connection. This takes up to 40 ms with 100,000 stored bodies.
-    pub async fn blobs(&self) -> Result<Blobs, QueueError> {
+    pub async fn bodies(&self) -> Result<SharedBodies, QueueError> {
         retry_open(|| async {
             let jetstream = dedicated_connection(&self.settings, "postrider bodies").await?;
-            Blobs::open(&jetstream, Arc::clone(&self.shares)).await
+            SharedBodies::open(jetstream, Arc::clone(&self.shares), self.retention().mail).await
         })
         .await
     }

@@ -35,8 +35,6 @@ pub struct Settings {
     pub hashed_lanes: u32,
     /// Providers whose domains are not hashed, because they have lanes of their own.
     pub own_lanes: Vec<OwnLanes>,
-    /// The storage limit for ready jobs, over all lanes and both classes.
-    pub ready_bytes: ByteSize,
     /// The storage limit for events.
     pub event_bytes: ByteSize,
     /// How long events are kept.

@@ -1,6 +1,6 @@
 //! The streams and buckets, and everything that they hold besides jobs.
 
-pub(crate) mod blobs;
+pub(crate) mod bodies;
 pub(crate) mod bucket;
 pub(crate) mod cancellations;
 pub(crate) mod contents;
@@ -8,7 +8,6 @@ pub(crate) mod cursor;
 pub(crate) mod dmarc;
 pub(crate) mod events;
 pub(crate) mod failures;
-pub(crate) mod large_bodies;
 pub(crate) mod opt_outs;
 pub(crate) mod reports;
 pub(crate) mod retention;

@@ -27,17 +27,16 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 {{- mustMergeOverwrite $config (deepCopy .Values.config) | mustToPrettyJson -}}
 {{- end -}}
 
-{{/* The chart's own nats-servers, whose volumes are checked before they start. Messages that are ready and events have limits; they take half of the storage at most. */}}
+{{/* The chart's own nats-servers, whose volumes are checked before they start. Events take a tenth of the storage at most. */}}
 {{- define "postrider.config.nats" -}}
 {{- $name := printf "%s-nats" (include "postrider.fullname" .) -}}
-{{- $half := div (include "postrider.nats.storage" . | int64) 2 -}}
+{{- $storage := include "postrider.nats.storage" . | int64 -}}
 {{- dict
   "servers" (list (include "postrider.nats.url" (dict "root" . "login" "")))
   "monitors" (list (printf "http://%s-headless:8222" $name))
   "replicas" .Values.nats.replicas
   "ordered_disks" (gt (int .Values.nats.replicas) 1)
-  "ready_bytes" (printf "%dMiB" (div (mul $half 4) 5))
-  "event_bytes" (printf "%dMiB" (div $half 5))
+  "event_bytes" (printf "%dMiB" (div $storage 10))
   | toJson -}}
 {{- end -}}
 

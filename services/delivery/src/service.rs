@@ -32,6 +32,7 @@ use crate::job::send_locks::SendLocks;
 use crate::judge::Judge;
 use crate::limiter::Limiter;
 use crate::message::bodies::Bodies;
+use crate::message::body_cache::BodyCache;
 use crate::message::signatures::Signatures;
 use crate::metrics::{self, Tally};
 use crate::policy::Policies;
@@ -42,7 +43,7 @@ use crate::session::refusal_warnings::RefusalWarnings;
 use crate::session::sender::Sender;
 use crate::session::standings::Standings;
 use crate::settle::failures::FailureRecorder;
-use crate::settle::{MAX_OVERFLOW_WRITES, REDIS_FLUSH_TIMEOUT, Settler};
+use crate::settle::{MAX_OVERFLOW_WRITES, QUEUE_FLUSH_TIMEOUT, REDIS_FLUSH_TIMEOUT, Settler};
 use crate::sites::Sites;
 use crate::sources::Sources;
 
@@ -104,6 +105,7 @@ impl Delivery {
 
         let intake = assemble(&config, deps, connector, queue_state, &tasks).await?;
         let (sites, in_progress) = (intake.sites.clone(), intake.duplicates.clone());
+        let bodies = intake.settler.bodies.clone();
         tasks.keep_draining("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
         serve_inspection(&queue, &intake, members, &measured, &tasks);
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
@@ -115,7 +117,9 @@ impl Delivery {
         tasks.shutdown().requested().await;
         tracing::info!(in_progress = in_progress.count(), "delivery draining");
         drain(sites, &tasks, config.drain_deadline).await;
-        background.finish().await;
+        // Bodies whose ends are not recorded stay until they expire.
+        let recording = tokio::time::timeout(QUEUE_FLUSH_TIMEOUT, bodies.record_ends());
+        let _ = tokio::join!(recording, background.finish());
         history.catch_up(REDIS_FLUSH_TIMEOUT).await;
         let failure = tasks.failure().or(background.tasks.failure());
         failure.map_or(Ok(()), Err)
@@ -185,13 +189,15 @@ async fn assemble(
         traces,
         ..
     } = deps;
-    let blobs = queue.blobs().await.context("open the stores of bodies")?;
+    let bodies = queue.bodies().await.context("open the store of bodies")?;
+    tasks.keep("record the ends of jobs with shared bodies", bodies.clone().keep_recording_ends());
+    tasks.keep("remove expired bodies", bodies.clone().keep_removing_expired());
     let judge = Arc::new(judge(config)?);
     let settler = Arc::new(Settler {
         publisher: queue.publisher(),
-        blobs: blobs.clone(),
+        bodies: bodies.clone(),
         events: queue_state.events,
-        failures: FailureRecorder::new(&queue, &blobs, &connector.options.hello),
+        failures: FailureRecorder::new(&queue, &bodies, &connector.options.hello),
         history: history.clone(),
         clock: Arc::clone(&clock),
         ack_wait: queue.ack_wait(),
@@ -212,7 +218,7 @@ async fn assemble(
         throttle,
         limiter,
         screen: screen.clone(),
-        blobs,
+        body_cache: BodyCache::new(bodies),
         bodies: Bodies::new(config.window_bytes.0),
         hook,
         send_locks: SendLocks::new(history.clone(), queue.ack_wait()),

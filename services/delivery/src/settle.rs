@@ -1,7 +1,6 @@
 //! Stores the outcome of an attempt, and only then acknowledges the job (ADR 4).
 //!
-//! - A final outcome: completion record, failure for the bounce mail, event, release of a large
-//!   body, acknowledgement.
+//! - A final outcome: completion record, failure for the bounce mail, event, acknowledgement.
 //! - A deferral: next schedule, event, acknowledgement.
 //!
 //! If the worker dies between two steps, the job is redelivered. The next worker finds the
@@ -16,7 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Body, Class, Clock, Event, EventKind, Job, JobId, Timestamp};
-use queue::{Batching, Blobs, Due, EventRecorder, JobLease, Publisher, QueueError, Waitlist};
+use queue::{
+    Batching, Due, EventRecorder, JobLease, Publisher, QueueError, SharedBodies, Waitlist,
+};
 use rand::RngExt as _;
 use redis_state::History;
 use runtime::Shutdown;
@@ -72,7 +73,7 @@ struct Completion {
 /// Settles jobs.
 pub(crate) struct Settler {
     pub(crate) publisher: Publisher,
-    pub(crate) blobs: Blobs,
+    pub(crate) bodies: SharedBodies,
     pub(crate) events: EventRecorder,
     pub(crate) failures: FailureRecorder,
     pub(crate) history: History,
@@ -163,27 +164,19 @@ impl Settler {
         Ok(())
     }
 
-    /// Acknowledges a job that has ended. Removes its offloaded body only after nats-server has
-    /// confirmed that: a job that is redelivered without a completion record needs its body.
+    /// Acknowledges a job whose final event is stored, and gives up its claim on a shared body.
     async fn acknowledge(&self, active: ActiveJob, completion: &Completion) {
-        if Blobs::is_large(&active.job.body) {
-            Box::pin(self.release_large_body(&active.job, completion)).await;
-        }
         let ActiveJob { job, lease, in_progress, occupancy, recalled, .. } = active;
+        if let Body::Shared(body) = &job.body {
+            self.bodies.end(body);
+        }
         // From here on, a duplicate finds the completion record.
-        drop((occupancy, in_progress, recalled));
-        let body = match &job.body {
-            Body::Inline(_) if lease.is_last() => return lease.settle(),
-            Body::Inline(_) => None,
-            Body::Blob(name) => Some(name.clone()),
-        };
-        drop(job);
+        drop((job, occupancy, in_progress, recalled));
+        if lease.is_last() {
+            return lease.settle();
+        }
         tokio::select! {
-            is_confirmed = self.renew_during(completion, lease.settle_and_wait()) => {
-                if let Some(name) = body.filter(|_| is_confirmed) {
-                    self.discard_body(completion.job, &name).await;
-                }
-            }
+            _ = self.renew_during(completion, lease.settle_and_wait()) => {}
             () = self.flush_deadline() => {}
         }
     }
@@ -197,7 +190,7 @@ impl Settler {
         let batching = active.custody().batching();
         let ActiveJob { mut job, lease, .. } = active;
         job.attempt = event.attempt;
-        if !self.schedule(&mut job, &lease, at.into(), batching, None).await {
+        if !self.schedule(&job, &lease, at.into(), batching, None).await {
             return Ok(());
         }
         active.in_progress.mark_scheduled();
@@ -224,7 +217,7 @@ impl Settler {
         }
         let batching = active.custody().batching();
         let permits = active.overflowed.then_some(&self.overflow_permits);
-        let ActiveJob { mut job, lease, .. } = active;
+        let ActiveJob { job, lease, .. } = active;
         let delay = match job.class {
             Class::Transactional => {
                 let part = rand::rng().random_range(MAX_LIFETIME_SHARE);
@@ -233,7 +226,7 @@ impl Settler {
             Class::Bulk => delay,
         };
         let due = Due { at: self.after(delay.max(self.min_delay())), waitlist };
-        if !self.schedule(&mut job, &lease, due, batching, permits).await {
+        if !self.schedule(&job, &lease, due, batching, permits).await {
             return;
         }
         active.in_progress.mark_scheduled();
@@ -242,7 +235,7 @@ impl Settler {
         lease.settle_with_backpressure().await;
     }
 
-    /// Offloads the job's body and stores its next schedule, with unlimited retries. Returns
+    /// Stores the job's next schedule, with unlimited retries. Returns
     /// `false` and leaves the job to redelivery if the lease is lost, or on
     /// [`QueueError::NotKnown`].
     ///
@@ -254,7 +247,7 @@ impl Settler {
     /// Takes one of `permits` for each write, and releases it between retries.
     async fn schedule(
         &self,
-        job: &mut Job,
+        job: &Job,
         lease: &JobLease,
         mut due: Due,
         mut batching: Batching,
@@ -271,7 +264,6 @@ impl Settler {
                 tracing::info!(job = %job.id, "job lease lost, leaving the job to redelivery");
                 return false;
             }
-            self.blobs.offload(job).await;
             let payload = api::encode_job(job).into();
             let (publisher, class, to) = (&self.publisher, job.class, job.destination());
             let stored = publisher.schedule(class, to, job.id, due, payload, batching);
@@ -290,28 +282,6 @@ impl Settler {
             pause = (pause * 2).min(MAX_RETRY_DELAY);
             due.at = due.at.max(self.after(2 * self.ack_wait));
             batching = Batching::Single;
-        }
-    }
-
-    /// Records the end of a job with a large body in the queue. After the last job, this removes the
-    /// body. If it fails, the sweep removes the body later.
-    async fn release_large_body(&self, job: &Job, completion: &Completion) {
-        let (event, lifetime) = (completion.event.clone(), self.remaining_lifetime(job));
-        let recording = self.blobs.large().record_end(job, event.into(), lifetime);
-        tokio::select! {
-            recorded = self.renew_during(completion, recording) => {
-                if let Err(error) = recorded {
-                    tracing::info!(job = %job.id, %error, "large body not released, leaving it to the sweep");
-                }
-            }
-            () = self.flush_deadline() => {}
-        }
-    }
-
-    /// Removes an offloaded body. If that fails, the body is removed later by its age.
-    async fn discard_body(&self, job: JobId, name: &str) {
-        if let Err(error) = self.blobs.remove(name).await {
-            tracing::debug!(%job, %error, "body not removed");
         }
     }
 

@@ -27,7 +27,7 @@ use access::refusal::{Reason, Refusal};
 use api::v1::{SubmitRequest, SubmitResponse, SubmittedRecipient};
 use model::{Clock, Event, KeyName, Tenant, Timestamp};
 use prost::Message as _;
-use queue::{Blobs, EventRecorder, Failures, Publisher};
+use queue::{EventRecorder, Failures, Publisher, SharedBodies};
 use redis_state::{Claim, History};
 use suppression::Suppressions;
 use telemetry::Traces;
@@ -62,7 +62,7 @@ pub(crate) struct Acceptor {
     pub(crate) memory: Arc<Memory>,
     pub(crate) publisher: Publisher,
     pub(crate) lanes: LaneChooser,
-    pub(crate) blobs: Blobs,
+    pub(crate) bodies: SharedBodies,
     pub(crate) copy_memory: CopyMemory,
     pub(crate) events: EventRecorder,
     pub(crate) failures: Failures,
@@ -99,6 +99,7 @@ impl Acceptor {
         if earlier == EarlierCall::Accepted {
             return Ok(replay(&draft));
         }
+        self.readiness.check_room_for(draft.class)?;
         pool::check(&self.directory, &draft)?;
         let (warning, charge) = match &origin {
             Origin::Api => (self.check_domains(&draft)?, self.quotas.charge(&draft).await?),

@@ -143,13 +143,13 @@ fn storage_fills() -> Alert {
         after: "5m",
         severity: Severity::Warning,
         summary: "A nats-server's file storage is over 70 % full",
-        meaning: "At 80 %, ingest refuses new mail, to keep room for the mail that it has accepted.",
+        meaning: "At 75 %, ingest refuses bulk mail, and at 80 % all mail, to keep room for the mail that it has accepted.",
         look: &[
             "Dashboard Queue and brokers: which streams are large, and why does mail wait? `nats.event_bytes` limits `EVENTS`.",
-            "`OBJ_bodies` holds the bodies of queued messages over 256 KiB, up to a quarter of the storage for each \
-             tenant. `nats stream subjects LARGE_BODIES 'large.body.>'` lists them with tenant, message id and bytes.",
-            "A large body is removed when its last recipient has an outcome. After a crash or an upgrade this can take \
-             a day. If it takes longer, search the log of ingest for `sweep of large bodies failed`.",
+            "`BODIES` holds large bodies and those of campaigns, up to a quarter of the storage for each tenant. \
+             `nats stream subjects BODIES 'body.*.*.*.*.part.0'` lists them with tenant and bytes.",
+            "Such a body is removed when its last recipient has an outcome. After a crash, it can stay until the day after \
+             its message has expired.",
         ],
         act: &[
             "Raise `max_file_store` of the nats-servers, if their disks have room.",

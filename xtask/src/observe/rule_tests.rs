@@ -151,7 +151,7 @@ fn healthy_gauges() -> Recording {
         (oldest("transactional", "deferred"), "0+60x150"),
         (oldest("bulk", "rate"), "0+60x150"),
         (series(&STREAM_USAGE, "stream=\"EVENTS\""), "1x150"),
-        (series(&STREAM_USAGE, "stream=\"B-h0\""), "0.1x150"),
+        (series(&STREAM_USAGE, "stream=\"REPORTS\""), "0.1x150"),
         (series(&REDIS_USAGE, ""), "0.5x150"),
         (series(&READER_LAG, "reader=\"timelines\""), "1x150"),
         (series(&READER_LOSING, "reader=\"timelines\""), "0x150"),

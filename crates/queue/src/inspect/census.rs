@@ -18,7 +18,7 @@ use model::Class;
 
 use self::stream::JobStream;
 use super::selected::jobs_of;
-use crate::lanes::lane::{INDEX, SCHEDULED, TICKET};
+use crate::lanes::lane::{INDEX, SCHEDULED, SLOT, TICKET};
 use crate::{LaneMap, QueueError};
 
 /// How many bytes of new messages one count reads. The rest is estimated until later counts have read it.
@@ -120,7 +120,7 @@ impl<G> Reader<G> {
     /// `None` for a batch index or a ticket, and for ready or due jobs up to the sequence `floor`.
     fn summary(&self, message: &StreamMessage, floor: u64) -> Option<Summary<G>> {
         let subject = message.subject.as_str();
-        let has_no_job = subject.starts_with(INDEX) || subject.starts_with(TICKET);
+        let has_no_job = [INDEX, TICKET, SLOT].iter().any(|kind| subject.starts_with(kind));
         if has_no_job || !is_schedule(subject) && message.sequence <= floor {
             return None;
         }

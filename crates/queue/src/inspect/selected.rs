@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use model::{Class, Domain, JobId, Timestamp};
 use tokio::time::Instant;
 
-use crate::jobs::publish::overdue::is_due;
+use crate::jobs::publish::timers::due_at;
 use crate::jobs::publish::{ready_batch, scheduled_batch};
 use crate::nats::browse::{PageSize, browse};
 use crate::{Lane, Publisher, QueueError, Stage};
@@ -118,11 +118,11 @@ impl Publisher {
         let jobs = jobs_of(schedule);
         let selected: Vec<JobId> =
             jobs.iter().filter(|(_, job)| is_selected(job)).map(|(id, _)| *id).collect();
-        if selected.is_empty() || is_due(schedule, at) {
+        if selected.is_empty() || due_at(&schedule.headers).is_some_and(|due| due <= at) {
             return Ok(selected.len() as u64);
         }
         if selected.len() == jobs.len() {
-            self.republish(schedule.clone(), Some(at)).await?;
+            self.republish(lane, class, schedule.clone(), at).await?;
         } else if let Some(to) = domain_in(&schedule.subject) {
             for id in &selected {
                 self.hasten(class, &to, *id, at, began).await?;

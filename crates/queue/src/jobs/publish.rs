@@ -7,6 +7,7 @@ pub(crate) mod ready_batch;
 pub(crate) mod scheduled_batch;
 pub(crate) mod schedules;
 pub(crate) mod tickets;
+pub(crate) mod timers;
 pub(crate) mod waiting;
 
 use std::collections::HashMap;
@@ -23,6 +24,7 @@ use self::groups::Groups;
 use self::jobs_per_message::JobsPerMessage;
 use self::ready_batch::ReadyJob;
 use self::scheduled_batch::{IndexCache, WaitingJob};
+use self::timers::StreamSize;
 use crate::nats::commit::{self, Entry};
 use crate::nats::group::Committed;
 use crate::{Batching, Lane, LaneMap, QueueError, Stage};
@@ -51,6 +53,8 @@ pub struct Publisher {
     pub(crate) jobs_per_message: Arc<HashMap<String, JobsPerMessage>>,
     /// The cached batch indexes, by name of the deferred stream.
     pub(crate) index_caches: Arc<HashMap<String, IndexCache>>,
+    /// The estimated sizes, by name of the deferred stream.
+    stream_sizes: Arc<HashMap<String, StreamSize>>,
     /// Limits how many due batches are unpacked at once.
     pub(crate) unpack_permits: Arc<Semaphore>,
     /// Limits concurrent publishes outside a group commit: retried schedules and requeued jobs.
@@ -63,18 +67,13 @@ impl Publisher {
             |lane: &Lane, class| (lane.stream(class, Stage::Ready), JobsPerMessage::of(1));
         let jobs_per_message =
             lanes.lanes().flat_map(|lane| Class::ALL.map(|class| average(lane, class))).collect();
-        let index_cache =
-            |lane: &Lane, class| (lane.stream(class, Stage::Deferred), IndexCache::default());
-        let index_caches = lanes
-            .lanes()
-            .flat_map(|lane| Class::ALL.map(|class| index_cache(lane, class)))
-            .collect();
         Self {
             jetstream,
             ready: Arc::new(Groups::of(&lanes, commit::BATCH_LIMITS)),
             waiting: Arc::new(Groups::of(&lanes, scheduled_batch::BATCH_LIMITS)),
             jobs_per_message: Arc::new(jobs_per_message),
-            index_caches: Arc::new(index_caches),
+            index_caches: Arc::new(by_deferred_stream(&lanes)),
+            stream_sizes: Arc::new(by_deferred_stream(&lanes)),
             unpack_permits: Arc::new(Semaphore::new(UNPACK_CONCURRENCY)),
             single_publish_permits: Arc::new(Semaphore::new(SINGLE_PUBLISH_CONCURRENCY)),
             lanes,
@@ -153,6 +152,13 @@ impl Publisher {
             .await?;
         Ok(acknowledged.await?)
     }
+}
+
+/// A default value for each deferred stream, by its name.
+fn by_deferred_stream<T: Default>(lanes: &LaneMap) -> HashMap<String, T> {
+    let names =
+        lanes.lanes().flat_map(|lane| Class::ALL.map(|class| lane.stream(class, Stage::Deferred)));
+    names.map(|name| (name, T::default())).collect()
 }
 
 /// An unbatched job, which the stream deduplicates by its id.

@@ -14,10 +14,10 @@ use async_nats::{HeaderMap, HeaderValue};
 use futures_util::future::join_all;
 use model::{Class, Clock as _, SystemClock};
 
-use super::publish::overdue::is_due;
 use super::publish::scheduled_batch;
 use super::publish::schedules::last;
 use super::publish::tickets::{self, Listed, RECALLED, WAITLIST};
+use super::publish::timers::server_time;
 use super::pull::consumer;
 use crate::nats::browse::{PageSize, read_page};
 use crate::nats::commit::Entry;
@@ -205,7 +205,7 @@ impl Waitlists {
         listed: &Listed,
     ) -> Result<Option<u64>, QueueError> {
         let schedule = last(stream, &listed.subject).await?;
-        let Some(due) = schedule.and_then(|schedule| due_message(schedule, waitlist)) else {
+        let Some(due) = schedule.and_then(|schedule| recalled_message(schedule, waitlist)) else {
             return Ok(None);
         };
         match self.publisher.publish_once(due).await {
@@ -222,14 +222,23 @@ impl Waitlists {
 
 /// The message that replaces `schedule`. `None` if it is not on `waitlist`: a job that was attempted since the ticket was
 /// written waits for its retry under the same subject.
-fn due_message(schedule: StreamMessage, waitlist: Waitlist) -> Option<Entry> {
+fn recalled_message(schedule: StreamMessage, waitlist: Waitlist) -> Option<Entry> {
+    if tickets::waitlist_in(&schedule.headers, WAITLIST)? != waitlist {
+        return None;
+    }
+    let mut due = due_message(schedule)?;
+    due.headers.insert(RECALLED, waitlist.to_string());
+    Some(due)
+}
+
+/// The message that makes the jobs of `schedule` due and removes it. `None` if it is about to fire.
+pub(super) fn due_message(schedule: StreamMessage) -> Option<Entry> {
     // nats-server fires schedules by real time, so use the system clock.
     let soon = SystemClock.now().checked_add(ABOUT_TO_FIRE).ok()?;
-    if tickets::waitlist_in(&schedule.headers, WAITLIST)? != waitlist || is_due(&schedule, soon) {
+    if server_time(&schedule.headers)? <= soon {
         return None;
     }
     let mut headers = HeaderMap::new();
-    headers.insert(RECALLED, waitlist.to_string());
     if let Some(index) = schedule.headers.get(scheduled_batch::HEADER) {
         headers.insert(scheduled_batch::HEADER, index.clone());
     }

@@ -13,11 +13,13 @@ use model::{Class, Domain, JobId};
 
 use crate::{LaneName, Waitlist};
 
-/// The subject prefixes of ready jobs, schedules, batch indexes, tickets and due jobs.
+/// The subject prefixes of ready jobs, schedules, batch indexes, the tickets of waitlists and of the calendar, and
+/// due jobs.
 const READY: &str = "q";
 pub(crate) const SCHEDULED: &str = "ds";
 pub(crate) const INDEX: &str = "dl";
 pub(crate) const TICKET: &str = "dw";
+pub(crate) const SLOT: &str = "dt";
 const DUE: &str = "dr";
 
 /// Whether a job is ready to be sent or waits for its time.
@@ -120,7 +122,8 @@ impl Lane {
         match stage {
             Stage::Ready => vec![jobs],
             Stage::Deferred => {
-                vec![self.schedules(class), self.indexes(class), self.tickets(class), jobs]
+                let (tickets, slots) = (self.tickets(class), self.slots(class));
+                vec![self.schedules(class), self.indexes(class), tickets, slots, jobs]
             }
         }
     }
@@ -143,6 +146,16 @@ impl Lane {
     /// The subject of a waitlist's tickets: `dw.<class>.<lane>.<cause>.<tenant>`.
     pub(crate) fn ticket_subject(&self, class: Class, waitlist: Waitlist) -> String {
         format!("{TICKET}.{}.{waitlist}", self.scope(class))
+    }
+
+    /// The subject filter for the tickets of the calendar.
+    pub(crate) fn slots(&self, class: Class) -> String {
+        format!("{SLOT}.{}.>", self.scope(class))
+    }
+
+    /// The subject of the tickets of one slot of the calendar: `dt.<class>.<lane>.<Unix time>`.
+    pub(crate) fn slot_subject(&self, class: Class, second: i64) -> String {
+        format!("{SLOT}.{}.{second}", self.scope(class))
     }
 
     /// The subject of ready jobs: `q.<class>.<lane>.<domain>`.

@@ -6,11 +6,11 @@ use std::time::Duration;
 use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::context::{GetStreamError, GetStreamErrorKind};
 use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy, StorageType};
-use async_nats::jetstream::{self, ErrorCode, kv, object_store};
+use async_nats::jetstream::{self, ErrorCode, kv};
 use futures_util::StreamExt as _;
 use model::Class;
 
-use super::{contents, dmarc, failures, large_bodies, opt_outs, reports, webhooks};
+use super::{bodies, contents, dmarc, failures, opt_outs, reports, webhooks};
 use crate::jobs::pull::consumer::{self, WORKERS};
 use crate::{BucketName, Lane, LaneMap, Retention, Settings, SetupError, Stage};
 
@@ -18,10 +18,6 @@ use crate::{BucketName, Lane, LaneMap, Retention, Settings, SetupError, Stage};
 pub(crate) const EVENTS: &str = "EVENTS";
 /// The subject events are published on: one shard until there is a reason for more.
 pub(crate) const EVENT_SUBJECT: &str = "ev.0";
-/// The bucket of large bodies.
-pub(crate) const BODIES: &str = "bodies";
-/// The stream of the bodies of scheduled jobs.
-pub(crate) const WAITING_BODIES: &str = "BODIES";
 /// The bucket of cancelled jobs.
 pub(crate) const CANCELLED: &str = "cancelled";
 /// The longest lifetime of a session.
@@ -45,8 +41,6 @@ enum Asset {
     Stream(Box<Config>, Age),
     /// A bucket that keeps the last value of each key for this time.
     Bucket(&'static str, Duration, Age),
-    /// The object store of large bodies.
-    Bodies,
 }
 
 /// How a configured `max_age` changes that of an existing stream.
@@ -62,7 +56,6 @@ impl Asset {
         match self {
             Self::Stream(config, _) => config.name.clone(),
             Self::Bucket(bucket, ..) => format!("KV_{bucket}"),
-            Self::Bodies => format!("OBJ_{BODIES}"),
         }
     }
 }
@@ -91,8 +84,7 @@ fn assets(settings: &Settings) -> Vec<Asset> {
         stream(dmarc::stream(settings)),
         stream(suppressions(settings)),
         stream(opt_outs::stream(settings)),
-        of_jobs(waiting_bodies(retention.mail, settings)),
-        of_jobs(large_bodies::stream(retention.mail, settings)),
+        of_jobs(bodies::stream(retention.mail, settings)),
         Asset::Bucket(CANCELLED, retention.mail, Age::AtLeast),
         Asset::Bucket(BucketName::Erasures.as_str(), retention.tombstones(), Age::AtLeast),
         records(BucketName::Blocklists, NO_MAX_AGE),
@@ -105,7 +97,6 @@ fn assets(settings: &Settings) -> Vec<Asset> {
         records(BucketName::Logouts, LOGOUTS_AGE),
         records(BucketName::Paths, PATHS_AGE),
         records(BucketName::TlsPolicies, TLS_POLICIES_AGE),
-        Asset::Bodies,
     ]);
     assets
 }
@@ -117,12 +108,11 @@ pub(crate) async fn set_up(
     settings: &Settings,
 ) -> Result<(), SetupError> {
     check_orphans(jetstream, lanes).await?;
-    let share = settings.ready_bytes.0 / (lanes.lanes().count() * Class::ALL.len()) as u64;
     for lane in lanes.lanes() {
         for class in Class::ALL {
             for stage in lane.stages() {
                 let config = match stage {
-                    Stage::Ready => ready_stream(lane, class, share, settings),
+                    Stage::Ready => ready_stream(lane, class, settings),
                     Stage::Deferred => deferred_stream(lane, class, settings),
                 };
                 let consumer = consumer::config(&lane.jobs(class, *stage), *stage, settings);
@@ -136,19 +126,18 @@ pub(crate) async fn set_up(
             Asset::Bucket(bucket, max_age, age) => {
                 ensure_bucket(jetstream, bucket, max_age, age, settings).await?
             }
-            Asset::Bodies => ensure_object_store(jetstream, settings).await?,
         }
     }
     Ok(())
 }
 
-fn ready_stream(lane: &Lane, class: Class, max_bytes: u64, settings: &Settings) -> Config {
+/// No limit of its own, so any lane can use all free storage (ADR 74).
+fn ready_stream(lane: &Lane, class: Class, settings: &Settings) -> Config {
     Config {
         name: lane.stream(class, Stage::Ready),
         subjects: lane.subjects(class, Stage::Ready),
         retention: RetentionPolicy::WorkQueue,
         discard: DiscardPolicy::New,
-        max_bytes: i64::try_from(max_bytes).unwrap_or(i64::MAX),
         duplicate_window: DUPLICATE_WINDOW,
         allow_atomic_publish: true,
         storage: StorageType::File,
@@ -190,22 +179,6 @@ fn event_stream(settings: &Settings) -> Config {
     }
 }
 
-/// One body for each scheduled job. It is removed when the job ends. `max_age` removes orphans.
-fn waiting_bodies(max_age: Duration, settings: &Settings) -> Config {
-    Config {
-        name: WAITING_BODIES.to_owned(),
-        subjects: vec![waiting_body_subject("*")],
-        retention: RetentionPolicy::Limits,
-        max_messages_per_subject: 1,
-        allow_atomic_publish: true,
-        max_age,
-        storage: StorageType::File,
-        num_replicas: settings.replicas,
-        allow_direct: true,
-        ..Config::default()
-    }
-}
-
 /// Keeps the latest record of each shard of the suppression list.
 fn suppressions(settings: &Settings) -> Config {
     Config {
@@ -219,11 +192,6 @@ fn suppressions(settings: &Settings) -> Config {
         allow_direct: true,
         ..Config::default()
     }
-}
-
-/// The subject of the body of the job with this id; `*` for all.
-pub(crate) fn waiting_body_subject(id: &str) -> String {
-    format!("body.{id}")
 }
 
 /// Creates or updates a lane's stream and its only consumer.
@@ -362,34 +330,4 @@ async fn ensure_bucket(
     };
     let result = jetstream.create_or_update_key_value(config).await;
     result.map(drop).map_err(|error| SetupError::Asset { what, problem: error.to_string() })
-}
-
-/// Creates the object store of large bodies. There is no call that updates an object store, so an
-/// existing one is updated through its stream.
-async fn ensure_object_store(
-    jetstream: &jetstream::Context,
-    settings: &Settings,
-) -> Result<(), SetupError> {
-    let max_age = settings.body_age + BODY_GRACE;
-    let config = object_store::Config {
-        bucket: BODIES.to_owned(),
-        // The last resort: bodies are removed when their jobs have ended.
-        max_age,
-        storage: StorageType::File,
-        num_replicas: settings.replicas,
-        ..object_store::Config::default()
-    };
-    let asset = |problem: String| SetupError::Asset { what: format!("bucket {BODIES}"), problem };
-    let Err(refused) = jetstream.create_object_store(config).await else {
-        return Ok(());
-    };
-    let Ok(existing) = jetstream.get_stream(format!("OBJ_{BODIES}")).await else {
-        return Err(asset(refused.to_string()));
-    };
-    let mut config = existing.cached_info().config.clone();
-    check_replicas(&format!("bucket {BODIES}"), config.num_replicas, settings.replicas)?;
-    // Another process may be configured with a longer message lifetime.
-    config.max_age = config.max_age.max(max_age);
-    config.num_replicas = settings.replicas;
-    jetstream.update_stream(config).await.map(drop).map_err(|error| asset(error.to_string()))
 }

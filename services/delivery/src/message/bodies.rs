@@ -1,4 +1,4 @@
-//! Loads large bodies before they are sent. Each body is in memory once, for any number of sessions. The memory for
+//! Holds shared bodies while they are sent. Each body is in memory once, for any number of sessions. The memory for
 //! all of them is limited.
 
 use std::collections::HashMap;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use queue::{Blobs, QueueError};
+use queue::QueueError;
 use tokio::sync::{Mutex as AsyncMutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -45,14 +45,17 @@ impl AsRef<[u8]> for BodyRef {
 }
 
 /// Why a body is not available.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum BodyError {
     /// Timed out waiting for memory, or for another session's read.
     #[error("the memory limit for large bodies is reached")]
     NoMemory,
     /// The read from the queue failed.
     #[error(transparent)]
-    Read(#[from] QueueError),
+    Read(#[from] Arc<QueueError>),
+    /// The queue does not have the body.
+    #[error("the stored body is gone")]
+    Gone,
     /// The stored bytes are damaged.
     #[error("the stored body is damaged")]
     Corrupt,
@@ -101,11 +104,6 @@ impl Bodies {
         entries.retain(|_, entry| is_used(entry));
         Arc::clone(entries.entry(name.to_owned()).or_default())
     }
-}
-
-/// Reads a body out of the queue.
-pub(crate) async fn stored(blobs: &Blobs, name: &str) -> Result<Bytes, BodyError> {
-    Ok(blobs.get(name).await?)
 }
 
 #[cfg(test)]

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use classify::SmtpStage;
 use futures_util::FutureExt as _;
 use model::{
-    Clock, EnhancedCode, EventKind, Job, Postponement, Provider, Reply, Timestamp, Verdict,
+    Body, Clock, EnhancedCode, EventKind, Job, Postponement, Provider, Reply, Timestamp, Verdict,
 };
-use queue::{Blobs, Publisher, Pulled, QueueError, ScheduledBatch};
+use queue::{Publisher, Pulled, QueueError, ScheduledBatch};
 use redis_state::History;
 use routing::{RouteError, Routing};
 use smtp::client::Party;
@@ -247,27 +247,30 @@ impl Intake {
         if let Some(event) = self.history.ended_here(active.job.id) {
             return Some(event);
         }
-        if Blobs::is_large(&active.job.body)
-            && let Some(event) = Box::pin(self.end_in_queue(&active.job)).await
-        {
-            return Some(event);
-        }
         if !active.initial_custody.is_in_doubt() {
             return None;
         }
         self.wait_for_original(active).await;
-        self.completion(active).await
+        match self.completion(active).await {
+            None if active.initial_custody.was_elsewhere() => {
+                Box::pin(self.end_in_queue(&active.job)).await
+            }
+            completion => completion,
+        }
     }
 
-    /// The event that ended a job with a large body. The queue keeps it, so a duplicate does not need
-    /// the body even if Redis has lost its data (ADR 9). After an error the job is attempted. If its
-    /// body is gone, it returns to the queue and is screened again.
+    /// An empty completion record, if the job's end is recorded with its shared body. So a duplicate does not need the
+    /// body, even if Redis has lost its data (ADR 74). After an error the job is attempted. If its body is gone, it
+    /// returns to the queue and is screened again.
     async fn end_in_queue(&self, job: &Job) -> Option<Bytes> {
-        let end = self.settler.blobs.large().end_of(job).await;
-        end.unwrap_or_else(|error| {
-            tracing::debug!(job = %job.id, %error, "end of a job with a large body not read");
-            None
-        })
+        let Body::Shared(body) = &job.body else {
+            return None;
+        };
+        let has_ended = self.settler.bodies.has_ended(body).await.unwrap_or_else(|error| {
+            tracing::debug!(job = %job.id, %error, "ends of a body's jobs not read");
+            false
+        });
+        has_ended.then(Bytes::new)
     }
 
     /// Waits if a repeated call has just stored the job again. The worker with the original does

@@ -134,16 +134,18 @@ impl OwnedLanes {
         pullers
     }
 
-    /// Recalls the postponed jobs of `lanes` until the lanes change.
+    /// Recalls the postponed jobs of `lanes`, and makes those in their calendars due, until the lanes change.
     fn recall(&self, lanes: &[Lane]) {
         for lane in lanes.iter().filter(|lane| lane.stages().contains(&Stage::Deferred)) {
             for class in Class::ALL {
                 let waitlists = self.intake.publisher.waitlists(lane, class);
                 let recalling = recall::run(waitlists, Arc::clone(self.intake.sites.recalls()));
+                let calendar = self.intake.publisher.calendar(lane, class);
                 let end = self.pulling.clone();
                 self.tasks.spawn_vital("recall", async move {
                     tokio::select! {
                         () = recalling => {}
+                        () = calendar.keep() => {}
                         () = end.requested() => {}
                     }
                     Ok(())

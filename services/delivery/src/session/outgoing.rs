@@ -16,7 +16,7 @@ use crate::job::ActiveJob;
 use crate::job::poison::{GuardDecision, GuardedAttempt};
 use crate::job::send_locks::SendLock;
 use crate::judge::{AttemptResult, Disposition, Judge};
-use crate::message::bodies::{self, BodyError};
+use crate::message::bodies::BodyError;
 use crate::message::return_path::ReportFields;
 use crate::message::signatures::{CoveringDomain, Signature};
 use crate::message::tracked_links;
@@ -25,6 +25,8 @@ use crate::site::session_count::SessionState;
 
 /// The delay before a job is retried if its body could not be read.
 const BODY_RETRY_DELAY: Duration = Duration::from_secs(30);
+/// The delay before a job whose body is gone is screened again.
+const SCREEN_AGAIN_DELAY: Duration = Duration::from_secs(1);
 /// The delay before a job is retried if it needs isolation while another job is isolated.
 const ISOLATION_RETRY_SECONDS: std::ops::Range<f64> = 1.0..5.0;
 
@@ -304,11 +306,11 @@ fn envelope(job: &Job, from: Option<Address>, content: ContentFacts) -> Envelope
     }
 }
 
-/// Reads the body, verifies its checksum, and fills in tracked links. A damaged inline body quarantines the job. A blob
+/// Reads the body, verifies its checksum, and fills in tracked links. A damaged inline body quarantines the job. A shared one
 /// that is damaged or unavailable is retried, because a later read may succeed.
 async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition> {
     let job = &active.job;
-    let name = match &job.body {
+    let shared = match &job.body {
         Body::Inline(bytes) => {
             let body = unpacked(job, bytes).filter(|body| matches_checksum(job, body));
             return body.map(|body| with_token(sender, job, body)).ok_or_else(|| {
@@ -317,10 +319,11 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
                 quarantined(sender, active, detail)
             });
         }
-        Body::Blob(name) => name,
+        Body::Shared(shared) => shared,
     };
+    let name = &shared.name;
     let read = async {
-        let bytes = bodies::stored(&sender.blobs, name).await?;
+        let bytes = sender.body_cache.get(shared).await?;
         let body = unpacked(job, &bytes);
         drop(bytes);
         let body = body.filter(|body| !job.is_tracked || matches_checksum(job, body));
@@ -339,8 +342,13 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
             tracing::info!(job = %job.id, "no room in memory for a large message yet, job is tried later");
             return Err(Disposition::GiveBackAfter(BODY_RETRY_DELAY));
         }
+        // This may be the duplicate of a job that has ended. After a redelivery, the screen looks that up.
+        Err(BodyError::Gone) if !active.initial_custody.was_elsewhere() => {
+            return Err(Disposition::GiveBackAfter(SCREEN_AGAIN_DELAY));
+        }
         Err(error) => format!("read body {name}: {error}"),
     };
+    Box::pin(sender.body_cache.forget(shared)).await;
     tracing::error!(job = %job.id, detail, "body not available, job is tried later");
     Err(Disposition::GiveBackAfter(BODY_RETRY_DELAY))
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Clock;
-use queue::Blobs;
 use runtime::{Shutdown, Tasks};
 use throttle::Throttle;
 use tokens::Keys;
@@ -22,6 +21,7 @@ use crate::job::send_locks::SendLocks;
 use crate::judge::{Judge, Judgement};
 use crate::limiter::Limiter;
 use crate::message::bodies::Bodies;
+use crate::message::body_cache::BodyCache;
 use crate::message::signatures::Signatures;
 use crate::settle::{CompletionSignal, Settler};
 
@@ -32,7 +32,7 @@ pub(crate) struct Sender {
     pub(crate) waits: Arc<Waits>,
     pub(crate) throttle: Throttle,
     pub(crate) limiter: Arc<Limiter>,
-    pub(crate) blobs: Blobs,
+    pub(crate) body_cache: BodyCache,
     pub(crate) screen: Screen,
     pub(crate) bodies: Bodies,
     pub(crate) hook: Option<Arc<dyn Hook>>,

@@ -2,20 +2,20 @@
 
 use bytes::Bytes;
 use model::{Body, Failure, Job};
-use queue::{Blobs, Failures, Queue, QueueError};
+use queue::{Failures, Queue, QueueError, SharedBodies};
 use smtp::client::HostName;
 
 /// Stores failures. Each worker has one.
 pub(crate) struct FailureRecorder {
     failures: Failures,
-    blobs: Blobs,
+    bodies: SharedBodies,
     host: String,
 }
 
 impl FailureRecorder {
     /// `host` is the worker's EHLO name.
-    pub(crate) fn new(queue: &Queue, blobs: &Blobs, host: &HostName) -> Self {
-        Self { failures: queue.failures(), blobs: blobs.clone(), host: host.to_string() }
+    pub(crate) fn new(queue: &Queue, bodies: &SharedBodies, host: &HostName) -> Self {
+        Self { failures: queue.failures(), bodies: bodies.clone(), host: host.to_string() }
     }
 
     /// Stores a failure for `job` if its final `event` calls for a bounce mail.
@@ -41,7 +41,10 @@ impl FailureRecorder {
     async fn beginning(&self, job: &Job) -> Bytes {
         let stored = match &job.body {
             Body::Inline(bytes) => Ok(bytes.clone()),
-            Body::Blob(name) => self.blobs.get_prefix(name, Failure::HEADER_LIMIT).await,
+            // A packed body is never longer than this beginning.
+            Body::Shared(body) => {
+                self.bodies.beginning(&body.name).await.map(Option::unwrap_or_default)
+            }
         };
         let bytes = stored.unwrap_or_else(|error| {
             tracing::debug!(job = %job.id, %error, "header of a failed message not read");

@@ -78,7 +78,7 @@ pub(crate) struct Draft {
     is_tracked: bool,
 }
 
-/// The content in a job: inline, or a name in the object store.
+/// The content in a job: inline, or a reference to a shared body.
 #[derive(Debug, Clone)]
 pub(crate) struct StoredContent {
     pub(crate) body: Body,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use access::refusal::{Reason, Refusal};
 use futures_util::future::join;
+use model::Class;
 use parking_lot::RwLock;
 use queue::{ClusterStatus, Publisher, Queue, SetupError};
 use runtime::{ServiceHealth, Shutdown};
@@ -17,6 +18,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Mail is refused from this storage usage on. A nats-server needs a restart after its disk was
 /// full, and accepted jobs still need space to be deferred.
 const MAX_STORAGE_USAGE: f64 = 0.8;
+/// Bulk mail is refused earlier, so that no campaign takes the last room from transactional mail.
+const MAX_USAGE_FOR_BULK: f64 = 0.75;
 
 /// The minimum delay before a scan for overdue schedules. It is longer than nats-server's own lag
 /// in firing them.
@@ -32,6 +35,8 @@ pub(crate) const STORAGE_FULL: &str = "the nats-server's file storage is full an
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Ready,
+    /// Only transactional mail is accepted.
+    FullForBulk,
     NotDurable,
     Disconnected,
     /// Streams are missing, and are being recreated.
@@ -44,7 +49,7 @@ impl State {
     /// The reason why mail is refused, for operators.
     fn problem(self) -> Option<&'static str> {
         match self {
-            Self::Ready => None,
+            Self::Ready | Self::FullForBulk => None,
             Self::NotDurable => Some(
                 "a nats-server does not sync to disk before it acknowledges; the log says which one and what to do",
             ),
@@ -71,7 +76,7 @@ impl Readiness {
     /// Returns a refusal unless the queue can store messages safely.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         let (reason, problem) = match self.get() {
-            State::Ready => return Ok(()),
+            State::Ready | State::FullForBulk => return Ok(()),
             State::NotDurable => (
                 Reason::QueueNotDurable,
                 "a nats-server does not sync to disk before it acknowledges, so a power cut could lose messages; \
@@ -93,6 +98,16 @@ impl Readiness {
             ),
         };
         Err(Refusal::new(reason, problem).retry(CHECK_INTERVAL))
+    }
+
+    /// Returns a refusal if the storage that is left is kept for another class.
+    pub(crate) fn check_room_for(&self, class: Class) -> Result<(), Refusal> {
+        if class == Class::Transactional || self.get() != State::FullForBulk {
+            return Ok(());
+        }
+        let problem = "the nats-server's file storage is too full for bulk mail, and nothing was queued; try again \
+                       later, or raise max_file_store in its jetstream block";
+        Err(Refusal::new(Reason::QueueFull, problem).retry(CHECK_INTERVAL))
     }
 
     /// Waits until the state is one of `states`.
@@ -119,6 +134,7 @@ impl Readiness {
                 State::Unwritable
             }
             Ok(condition) if condition.fullness >= MAX_STORAGE_USAGE => State::Full,
+            Ok(condition) if condition.fullness >= MAX_USAGE_FOR_BULK => State::FullForBulk,
             Ok(_) => State::Ready,
             Err(error) if error.is_not_durable() => {
                 if self.get() != State::NotDurable {
@@ -148,6 +164,7 @@ impl Readiness {
             State::Disconnected => tracing::warn!("no nats-server is connected, refusing mail"),
             // Logged with the missing streams.
             State::Incomplete => {}
+            State::FullForBulk => tracing::error!("queue storage nearly full, refusing bulk mail"),
             State::Full => tracing::error!("queue storage nearly full, refusing mail"),
             State::Unwritable => tracing::error!("no nats-server can write, refusing mail"),
         }
@@ -217,9 +234,9 @@ pub(crate) async fn republish_overdue(publisher: Publisher, readiness: Readiness
         let (mut scans, mut pause) = (0, REPUBLISH_DELAY);
         while scans < 2 {
             // Also scan while the storage is nearly full: overdue schedules may be the cause.
-            readiness.wait_for(&[State::Ready, State::Full]).await;
+            readiness.wait_for(&[State::Ready, State::FullForBulk, State::Full]).await;
             tokio::time::sleep(pause).await;
-            let (is_ready, began) = (readiness.get() == State::Ready, Instant::now());
+            let (is_ready, began) = (readiness.get() != State::Full, Instant::now());
             match publisher.republish_overdue().await {
                 Ok(schedules) => {
                     scans = if is_ready { scans + 1 } else { 0 };
@@ -288,6 +305,20 @@ mod tests {
         };
         assert_eq!(refused_after(Ok(condition)), None);
         assert_eq!(refused_after(Err(unreachable())), None);
+    }
+
+    #[test]
+    fn the_last_room_is_kept_for_transactional_mail() {
+        let accepted_at = |fullness| {
+            let readiness = Readiness::ready();
+            readiness.update(&Ok(ClusterStatus { fullness, ..ClusterStatus::default() }));
+            Class::ALL
+                .map(|class| readiness.check().is_ok() && readiness.check_room_for(class).is_ok())
+        };
+        assert_eq!(
+            [0.74, 0.76, 0.81].map(accepted_at),
+            [[true, true], [true, false], [false, false]]
+        );
     }
 
     #[test]

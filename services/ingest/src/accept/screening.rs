@@ -86,6 +86,11 @@ impl Screened {
         self.0.iter().any(|(_, skipped)| skipped.is_none())
     }
 
+    /// The number of recipients that need a job.
+    pub(crate) fn job_count(&self) -> usize {
+        self.0.iter().filter(|(_, skipped)| skipped.is_none()).count()
+    }
+
     /// The recipients that need a job.
     pub(crate) fn to_queue(&self) -> Vec<Address> {
         let new = self.0.iter().filter(|(_, skipped)| skipped.is_none());

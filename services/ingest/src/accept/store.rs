@@ -1,8 +1,8 @@
 //! Stores the content and the jobs of a message in the queue.
 
+mod body;
 pub(crate) mod copy_memory;
 pub(crate) mod lane_chooser;
-pub(crate) mod large_bodies;
 pub(super) mod published;
 
 use std::sync::Arc;
@@ -11,18 +11,17 @@ use access::refusal::Refusal;
 use api::v1::SubmittedRecipient;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use model::{Address, Body, Event, EventKind, Job, Packing, Sabotage, Timestamp};
+use model::{Address, Body, Event, EventKind, Job, Sabotage, Timestamp};
 use queue::{Batching, QueueError, Stage};
 use telemetry::{OpenSpan, SpanKind};
 
+use self::body::numbered;
 use self::copy_memory::{Copies, size};
 use self::published::{Published, answers};
 use super::draft::{Draft, StoredContent};
 use super::screening::Screened;
 use super::{Acceptor, EarlierCall, MAX_IN_FLIGHT};
 
-/// Larger content is stored once in the object store, and not in every job.
-const INLINE_LIMIT: usize = 256 << 10;
 /// In a traced message, only the jobs of this many recipients are traced.
 const TRACED_RECIPIENTS: usize = 10;
 
@@ -34,21 +33,8 @@ impl Acceptor {
         screened: &Screened,
         earlier: EarlierCall,
     ) -> Result<Vec<SubmittedRecipient>, Refusal> {
-        let content = self.store_content(draft).await?;
+        let content = self.store_content(draft, screened.job_count()).await?;
         self.publish(draft, screened, &content, earlier).await
-    }
-
-    /// Packs small content for the jobs to carry. Writes large content to the object store.
-    async fn store_content(&self, draft: &Draft) -> Result<StoredContent, Refusal> {
-        if draft.content.len() <= INLINE_LIMIT {
-            let (bytes, packing) = Packing::pack(&draft.content);
-            let body = Body::Inline(bytes);
-            return Ok(StoredContent { body, packing });
-        }
-        Ok(StoredContent {
-            body: Box::pin(self.store_large_body(draft)).await?,
-            packing: Packing::Plain,
-        })
     }
 
     /// Publishes a job for each recipient that needs one. Fails if every job fails.
@@ -63,7 +49,7 @@ impl Acceptor {
         let storing = self.traces.part("store", SpanKind::Producer);
         storing.iter().for_each(|span| span.set("messaging.system", "nats"));
         let jobs = self.jobs(draft, screened.to_queue(), content).await?;
-        let published: Vec<Published> = stream::iter(traced(jobs, storing.as_ref()))
+        let published: Vec<Published> = stream::iter(traced(numbered(jobs), storing.as_ref()))
             .map(|job| async {
                 let stored = self.publish_job(draft, &job, earlier, &copies).await;
                 Published { recipient: job.recipient, job: job.id, suppressed: None, stored }
@@ -71,13 +57,12 @@ impl Acceptor {
             .buffered(MAX_IN_FLIGHT)
             .collect()
             .await;
-        self.record_jobs_of_body(draft, &content.body, &published).await;
         answers(screened.with_jobs(published), &draft.tenant)
     }
 
     /// Builds a job for each of the `recipients`.
     ///
-    /// Jobs with inline content are built lazily, to save memory. Jobs of a large message are built
+    /// Jobs with inline content are built lazily, to save memory. Jobs that share a body are built
     /// in advance on a blocking thread, because each needs a checksum of the whole content.
     async fn jobs<'a>(
         &self,
@@ -142,7 +127,7 @@ impl Acceptor {
         stored.map_err(QueueError::for_scheduled_job)
     }
 
-    /// Publishes the job to its lane, or to an overflow lane if that is full.
+    /// Publishes the job to its lane, or to an overflow lane.
     async fn make_ready(
         &self,
         job: &Job,
@@ -161,22 +146,14 @@ impl Acceptor {
         }
         let (class, to) = (job.class, job.destination());
         let (publisher, payload) = (&self.publisher, Bytes::from(api::encode_job(job)));
-        let ready = |lane| publisher.ready(lane, class, to, job.id, payload.clone());
         // An earlier call may have put the job into an overflow lane, so this can create a
         // duplicate. Workers check the completion record before they send a repeated job or one
         // from an overflow lane.
-        let stored = match earlier {
-            EarlierCall::Unknown => {
-                let again = publisher.ready_again(lane, class, to, job.id, payload.clone());
-                again.await
+        match earlier {
+            EarlierCall::Unknown => publisher.ready_again(lane, class, to, job.id, payload).await,
+            EarlierCall::None | EarlierCall::Accepted => {
+                publisher.ready(lane, class, to, job.id, payload).await
             }
-            EarlierCall::None | EarlierCall::Accepted => ready(lane).await,
-        };
-        match stored {
-            Err(QueueError::Full(_)) if !lane.is_overflow() => {
-                Box::pin(ready(self.lanes.overflow(job))).await
-            }
-            stored => stored,
         }
     }
 

@@ -22,7 +22,6 @@ use crate::accept::quotas::QuotaMeter;
 use crate::accept::readiness::{Readiness, Reporter};
 use crate::accept::store::copy_memory::CopyMemory;
 use crate::accept::store::lane_chooser::LaneChooser;
-use crate::accept::store::large_bodies;
 use crate::accept::{Acceptor, readiness};
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
@@ -43,10 +42,7 @@ pub(super) async fn agent(
     let events = records::event_recorder(&deps.queue, tasks);
     let (backlogs, ask_backlogs) = deps.queue.backlogs();
     tasks.keep("follow the queue", ask_backlogs);
-    let blobs = deps.queue.blobs().await;
-    let blobs = blobs.context("open the stores of bodies")?;
-    let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
-    tasks.keep("sweep large bodies", sweep);
+    let bodies = deps.queue.bodies().await.context("open the store of bodies")?;
     let contents = match deps.has_log {
         true => Some(deps.queue.open_contents().await?),
         false => None,
@@ -58,7 +54,7 @@ pub(super) async fn agent(
         memory: Arc::clone(memory),
         lanes: LaneChooser::new(deps.queue.lanes().clone(), backlogs),
         publisher: deps.queue.publisher(),
-        blobs,
+        bodies,
         copy_memory: CopyMemory::new(memory.copy_budget(), deps.queue.lanes()),
         events,
         failures: deps.queue.failures(),

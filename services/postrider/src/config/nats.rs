@@ -45,10 +45,8 @@ pub struct RawNats {
     /// Providers with their own lanes. Use this only for the few providers that receive much of your mail: every lane
     /// has four streams, and every stream takes a part of `delivery.window`. Use the same value in every process.
     pub own_lanes: Vec<RawOwnLanes>,
-    /// The storage limit for messages that are ready to be sent, divided evenly among the streams
-    /// of all lanes. Ingest refuses a message if its stream and the overflow stream are both full.
-    pub ready_bytes: String,
-    /// The storage limit for events. The oldest are removed first.
+    /// The storage limit for events. The oldest are removed first. At most a quarter of the smallest server's
+    /// `max_file_store`. Mail has no limit of its own, and can use the rest.
     pub event_bytes: String,
     /// How long events are kept, unless `event_bytes` is reached first.
     pub event_age: String,
@@ -67,7 +65,6 @@ impl Default for RawNats {
             replicas: 1,
             lanes: 0,
             own_lanes: Vec::new(),
-            ready_bytes: "8GiB".into(),
             event_bytes: "2GiB".into(),
             event_age: "7d".into(),
             ack_wait: "30s".into(),
@@ -112,9 +109,9 @@ impl Nats {
         self.0.sync == SyncPolicy::AllowLazy
     }
 
-    /// Adjusts the storage limits for ready jobs and events.
-    pub fn fit(&mut self, fit: impl FnOnce(ByteSize, ByteSize) -> (ByteSize, ByteSize)) {
-        (self.0.ready_bytes, self.0.event_bytes) = fit(self.0.ready_bytes, self.0.event_bytes);
+    /// Adjusts the storage limit for events.
+    pub fn fit(&mut self, fit: impl FnOnce(ByteSize) -> ByteSize) {
+        self.0.event_bytes = fit(self.0.event_bytes);
     }
 
     /// Replaces the configured servers with this one.
@@ -135,7 +132,6 @@ impl Nats {
         let shared = [
             ("nats.replicas", settings.replicas.to_string()),
             ("nats.own_lanes", own_lanes.join("; ")),
-            ("nats.ready_bytes", settings.ready_bytes.to_string()),
             ("nats.event_bytes", settings.event_bytes.to_string()),
             ("nats.event_age", format!("{:?}", settings.event_age)),
             ("nats.ack_wait", format!("{:?}", settings.ack_wait)),
@@ -179,16 +175,9 @@ impl TryFrom<RawNats> for Nats {
 
     fn try_from(raw: RawNats) -> Result<Self, ConfigError> {
         let mut faults = Faults::new("nats");
-        let ready_bytes = faults.parse("ready_bytes", &raw.ready_bytes);
         let event_bytes = faults.parse("event_bytes", &raw.event_bytes);
         let event_age = faults.check("event_age", parse_nonzero_duration(&raw.event_age));
         let ack_wait = faults.check("ack_wait", parse_duration(&raw.ack_wait));
-        let ready_bytes = faults.within(
-            "ready_bytes",
-            ready_bytes,
-            ByteSize(1 << 20)..=ByteSize(u64::MAX),
-            "must be at least 1MiB, to have room for messages",
-        );
         let event_bytes = faults.within(
             "event_bytes",
             event_bytes,
@@ -244,7 +233,6 @@ impl TryFrom<RawNats> for Nats {
                 replicas: raw.replicas,
                 hashed_lanes,
                 own_lanes,
-                ready_bytes: ready_bytes?,
                 event_bytes: event_bytes?,
                 event_age: event_age?,
                 body_age: Duration::ZERO,

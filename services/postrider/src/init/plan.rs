@@ -155,7 +155,6 @@ fn configuration(
         hostname = answers.hostname,
         nats_url = nats.url(),
         nats_monitor = nats.monitor,
-        ready_bytes = limits.ready_bytes,
         event_bytes = limits.event_bytes,
         redis_url = redis::url(&machine.redis_dir())?,
         redis_password = secrets.redis_password.text,

@@ -61,32 +61,19 @@ pub(crate) fn wal_setting(max_file: ByteSize) -> String {
     format!("max_wal_size={}MB", mebibytes.clamp(32, 1024))
 }
 
-/// Scales the limits of ready jobs and of events down, so that together they take at most half of `max_file`.
-pub(super) fn fit(ready: ByteSize, events: ByteSize, max_file: ByteSize) -> (ByteSize, ByteSize) {
-    let (half, wanted) = (max_file.0 / 2, ready.0.saturating_add(events.0));
-    if wanted <= half {
-        return (ready, events);
+/// Lowers the limit of events to a quarter of `max_file`, if it is higher.
+pub(super) fn fit(events: ByteSize, max_file: ByteSize) -> ByteSize {
+    let quarter = ByteSize(max_file.0 / 4);
+    if events > quarter {
+        tracing::warn!(event_bytes = %quarter, "disk is small, nats.event_bytes is lowered");
     }
-    let scaled = |size: ByteSize| {
-        let share = u128::from(size.0) * u128::from(half) / u128::from(wanted);
-        ByteSize(u64::try_from(share).unwrap_or(half))
-    };
-    let fitted = (scaled(ready), scaled(events));
-    tracing::warn!(
-        ready_bytes = %fitted.0,
-        event_bytes = %fitted.1,
-        "disk is small, nats.ready_bytes and nats.event_bytes are lowered"
-    );
-    fitted
+    events.min(quarter)
 }
 
-/// Applies [`fit`] to `nats.ready_bytes` and `nats.event_bytes`.
+/// Applies [`fit`] to `nats.event_bytes`.
 pub(crate) fn fit_settings(nats: &mut RawNats, max_file: ByteSize) -> anyhow::Result<()> {
-    let ready = nats.ready_bytes.parse().context("read nats.ready_bytes")?;
     let events = nats.event_bytes.parse().context("read nats.event_bytes")?;
-    let (ready, events) = fit(ready, events, max_file);
-    nats.ready_bytes = ready.to_string();
-    nats.event_bytes = events.to_string();
+    nats.event_bytes = fit(events, max_file).to_string();
     Ok(())
 }
 
@@ -117,14 +104,8 @@ mod tests {
     }
 
     #[test]
-    fn small_limits_stay() {
-        let (ready, events) = (ByteSize(400), ByteSize(100));
-        assert_eq!(fit(ready, events, ByteSize(1000)), (ready, events));
-    }
-
-    #[test]
-    fn large_limits_shrink_in_proportion() {
-        let fitted = fit(ByteSize(800), ByteSize(200), ByteSize(1000));
-        assert_eq!(fitted, (ByteSize(400), ByteSize(100)));
+    fn events_get_at_most_a_quarter_of_the_storage() {
+        assert_eq!(fit(ByteSize(100), ByteSize(1000)), ByteSize(100));
+        assert_eq!(fit(ByteSize(800), ByteSize(1000)), ByteSize(250));
     }
 }

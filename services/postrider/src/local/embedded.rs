@@ -65,7 +65,7 @@ impl Embedded {
         config.nats.point_at(&nats.url, &nats.monitor);
         // For `postrider unread`, and for the tools of NATS.
         secrets::write(&dir.join("nats-url"), &nats.url)?;
-        config.nats.fit(|ready, events| disk::fit(ready, events, nats.max_file()));
+        config.nats.fit(|events| disk::fit(events, nats.max_file()));
         config.redis.url = redis.url.clone();
         let secret = dir.join("secret");
         secrets::key_in(&secret)?;

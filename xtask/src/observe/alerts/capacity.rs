@@ -42,18 +42,14 @@ pub(super) fn stream_fills() -> Alert {
         after: "5m",
         severity: Severity::Warning,
         summary: "The stream {{ $labels.stream }} is over 80 % full",
-        meaning: "A full stream refuses new entries: mail for the domains of its lane (`T-`, `B-`), incoming bounces and \
+        meaning: "A full stream refuses new entries: incoming bounces and \
              complaints (`REPORTS`), or failures for bounce mail (`FAILURES`). Nothing that it holds is lost.",
         look: &[
             "[The queue](../queue.md#streams) says what each stream holds, and who reads it.",
-            "`T-`, `B-`: `postrider top` shows what the mail waits for.",
             "`REPORTS`: is `postrider feedback` running? `FAILURES`: does the log of ingest say why bounce mail is not sent?",
         ],
-        act: &[
-            "Start or add the processes that read the stream.",
-            "Raise `nats.ready_bytes` for streams of mail, or `nats.event_bytes` for the others.",
-        ],
-        faults: vec![vec![(series(&STREAM_USAGE, "stream=\"B-h0\""), "0.9x150")]],
+        act: &["Start or add the processes that read the stream.", "Raise `nats.event_bytes`."],
+        faults: vec![vec![(series(&STREAM_USAGE, "stream=\"REPORTS\""), "0.9x150")]],
     }
 }
 

@@ -58,7 +58,7 @@ fn room() -> Vec<Panel> {
         Panel::lines("Size of each stream", BYTES, nonzero(&shown(&STREAM_SIZE).max(by)), name,
             "`T-` and `B-` hold ready transactional and bulk mail. `DT-` and `DB-` hold mail that waits for a later time."),
         Panel::lines("Streams that refuse entries when full", SHARE, bounded.max(by), name,
-            "The used share of each stream's own limit, which follows from `nats.ready_bytes` or `nats.event_bytes`.").thresholds(FULLNESS),
+            "The used share of each stream's own limit, which follows from `nats.event_bytes`.").thresholds(FULLNESS),
         Panel::lines("Lag of the readers of events", SECONDS, shown(&READER_LAG).max(&["reader"]), "{{reader}}",
             "The age of the oldest event that a reader has not applied.")
         .and(shown(&LOG_LAG).min(&[]), "message log"),

@@ -4,19 +4,26 @@
 
 use std::time::Duration;
 
-use async_nats::header::{NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, NATS_SCHEDULE};
+use async_nats::HeaderValue;
+use async_nats::header::{NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, NATS_SCHEDULE_TARGET};
 use async_nats::jetstream::message::StreamMessage;
-use async_nats::{HeaderMap, HeaderValue};
 use futures_util::TryStreamExt as _;
 use model::{Class, Clock as _, SystemClock, Timestamp};
 
-use super::schedules::last;
-use super::waiting::schedule_headers_of;
-use crate::nats::commit::Entry;
+use super::scheduled_batch;
+use super::schedules::{last, schedule_headers};
+use super::tickets::{Tickets, WAITLIST};
+use super::timers::{Timer, calendar_time, server_time};
+use crate::nats::commit::{self, Entry};
 use crate::{Lane, Publisher, QueueError, Stage};
 
 /// How late nats-server may fire a schedule before it counts as overdue.
 const GRACE: Duration = Duration::from_secs(10);
+/// The same for a schedule in the calendar. Workers may need long for a large campaign.
+const CALENDAR_GRACE: Duration = Duration::from_secs(3600);
+/// nats-server times a republished schedule that is due within this time, even in a large stream. Such schedules come due
+/// no faster than they are republished.
+const SOON: Duration = Duration::from_secs(10);
 /// How many schedules are checked at once.
 const CONCURRENCY: usize = 16;
 
@@ -38,16 +45,15 @@ impl Publisher {
     async fn republish_overdue_in(&self, lane: &Lane, class: Class) -> Result<usize, QueueError> {
         let stream = &self.deferred_stream(lane, class).await?;
         let now = SystemClock.now();
-        let latest = now.checked_sub(GRACE).unwrap_or(now);
         let subjects = stream.info_with_subjects(lane.schedules(class)).await;
         let schedules = subjects.map_err(QueueError::from_request)?;
         let schedules = schedules.map_err(QueueError::from_request);
         let republishing = schedules.map_ok(|(subject, _)| async move {
             let message = last(stream, &subject).await?;
-            let Some(overdue) = message.filter(|message| is_due(message, latest)) else {
+            let Some(overdue) = message.filter(|message| is_overdue(message, now)) else {
                 return Ok(0);
             };
-            match self.republish(overdue, None).await {
+            match self.republish(lane, class, overdue, now).await {
                 Err(error) if !error.is_transient() => {
                     // Continue with the other schedules.
                     tracing::warn!(subject, %error, "overdue schedule not republished, its mail stays in the queue");
@@ -62,35 +68,48 @@ impl Publisher {
             .await
     }
 
-    /// Stores a schedule again, due at `at` if that is given. Returns 1, or 0 if the schedule has
-    /// fired or changed in the meantime.
+    /// Stores a schedule again, due at `at`. Returns 1, or 0 if the schedule has fired or changed in the meantime.
     pub(crate) async fn republish(
         &self,
+        lane: &Lane,
+        class: Class,
         schedule: StreamMessage,
-        at: Option<Timestamp>,
+        at: Timestamp,
     ) -> Result<usize, QueueError> {
-        let mut headers = schedule_headers_of(&schedule);
-        if let Some(at) = at {
-            headers.insert(NATS_SCHEDULE, format!("@at {at}"));
-        }
-        headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, HeaderValue::from(schedule.sequence));
-        let replacement =
-            Entry { subject: schedule.subject.to_string(), headers, payload: schedule.payload };
-        match self.publish_once(replacement).await {
-            Ok(_) => Ok(1),
+        let Some(mut replacement) = replacement(schedule, at) else {
+            return Ok(0);
+        };
+        let timer = match at > SystemClock.now() + SOON {
+            true => self.timer(lane, class, replacement.payload.len()).await,
+            false => Timer::Server,
+        };
+        let mut tickets = Tickets::new(lane, class, timer);
+        // The calendar does not need the number of jobs.
+        tickets.list(None, &mut replacement, 1);
+        match commit::store_all(&self.jetstream, &tickets.around(vec![replacement])).await {
+            Ok(()) => Ok(1),
             Err(QueueError::Superseded) => Ok(0),
             Err(error) => Err(error),
         }
     }
 }
 
-/// Whether `message` is a schedule that is due at or before `latest`.
-pub(crate) fn is_due(message: &StreamMessage, latest: Timestamp) -> bool {
-    due_at(&message.headers).is_some_and(|time| time <= latest)
+/// The message that gives `schedule` the time `at`, unless it changes first.
+fn replacement(schedule: StreamMessage, at: Timestamp) -> Option<Entry> {
+    let target = schedule.headers.get(NATS_SCHEDULE_TARGET)?;
+    let mut headers = schedule_headers(at, target.as_str().to_owned());
+    for name in [scheduled_batch::HEADER, WAITLIST] {
+        if let Some(value) = schedule.headers.get(name) {
+            headers.insert(name, value.clone());
+        }
+    }
+    headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, HeaderValue::from(schedule.sequence));
+    Some(Entry { subject: schedule.subject.to_string(), headers, payload: schedule.payload })
 }
 
-/// When a schedule with these headers fires.
-pub(crate) fn due_at(headers: &HeaderMap) -> Option<Timestamp> {
-    let time = headers.get(NATS_SCHEDULE)?;
-    time.as_str().strip_prefix("@at ")?.parse().ok()
+fn is_overdue(schedule: &StreamMessage, now: Timestamp) -> bool {
+    match calendar_time(&schedule.headers) {
+        Some(time) => time <= now - CALENDAR_GRACE,
+        None => server_time(&schedule.headers).is_some_and(|time| time <= now - GRACE),
+    }
 }

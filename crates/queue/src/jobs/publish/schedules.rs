@@ -95,7 +95,8 @@ impl Publisher {
         // Put batches last. Then they end with an index, which shows whether all schedules were stored.
         batches.sort_by_key(|positions| positions.len() > 1);
         let has_batches = batches.last().is_some_and(|positions| positions.len() > 1);
-        let (mut entries, mut tickets) = (Vec::new(), Tickets::default());
+        let timer = self.timer(lane, class, jobs.iter().map(|job| job.payload.len()).sum()).await;
+        let (mut entries, mut tickets) = (Vec::new(), Tickets::new(lane, class, timer));
         for positions in &batches {
             let jobs: Vec<_> = positions.iter().map(|position| &jobs[*position]).collect();
             let mut own = match &jobs[..] {
@@ -108,10 +109,9 @@ impl Publisher {
             entries.extend(own);
         }
         let index = entries.last().filter(|_| has_batches).map(|index| index.subject.clone());
-        entries.extend(tickets.into_entries(lane, class));
         let stored = match index {
-            Some(index) => self.store_batches(lane, class, &entries, &index).await,
-            None => self.store_singles(&entries).await,
+            Some(index) => self.store_batches(lane, class, &tickets.around(entries), &index).await,
+            None => self.store_singles(&tickets.after(entries)).await,
         };
         vec![stored; jobs.len()]
     }
@@ -191,12 +191,14 @@ impl Publisher {
         job: &WaitingJob,
     ) -> Result<(), QueueError> {
         let _permit = self.single_publish_permits.acquire().await;
-        let (mut schedule, mut tickets) = (schedule(lane, class, job), Tickets::default());
+        let timer = self.timer(lane, class, job.payload.len()).await;
+        let (mut schedule, mut tickets) =
+            (schedule(lane, class, job), Tickets::new(lane, class, timer));
         tickets.list(job.waitlist, &mut schedule, 1);
         if self.publish(schedule).await?.duplicate && !Sabotage::ScheduleWithId.is_on() {
             return Err(QueueError::ScheduleNotStored);
         }
-        for ticket in tickets.into_entries(lane, class) {
+        for ticket in tickets.after(Vec::new()) {
             self.publish(ticket).await?;
         }
         Ok(())

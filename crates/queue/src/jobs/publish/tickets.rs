@@ -1,6 +1,8 @@
-//! Tickets: small messages that list the schedules of a waitlist, in the order in which they were stored (ADR 73).
+//! Tickets: small messages that list the schedules of a waitlist (ADR 73) or of a slot of the calendar (ADR 74), in the
+//! order in which they were stored.
 //!
-//! A ticket holds no job. If its schedule is gone, it is skipped. If it is lost, the schedule fires at its own time.
+//! A ticket holds no job. If its schedule is gone, it is skipped. If a waitlist loses one, the schedule is due at its own
+//! time.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,7 +10,7 @@ use std::fmt::Write as _;
 use async_nats::HeaderMap;
 use model::{Class, Timestamp};
 
-use super::overdue::due_at;
+use super::timers::{Timer, due_at, move_to_calendar};
 use crate::nats::commit::Entry;
 use crate::{Lane, Waitlist};
 
@@ -22,35 +24,65 @@ pub(crate) const RECALLED: &str = "Postrider-Recalled";
 pub(crate) struct Listed {
     pub(crate) subject: String,
     pub(crate) jobs: usize,
-    /// When it fires by itself.
+    /// When it is due without a recall.
     pub(crate) at: Timestamp,
 }
 
-/// The tickets of one commit: one for each waitlist.
-#[derive(Default)]
-pub(super) struct Tickets(BTreeMap<Waitlist, String>);
+/// The tickets of one commit: one for each waitlist, and one for each slot.
+pub(super) struct Tickets<'a> {
+    lane: &'a Lane,
+    class: Class,
+    timer: Timer,
+    /// The lines of each ticket, by its subject.
+    of_waitlists: BTreeMap<String, String>,
+    of_slots: BTreeMap<String, String>,
+}
 
-impl Tickets {
-    /// Marks a `schedule` of this many `jobs`, and lists it, if it belongs to a `waitlist`.
+impl<'a> Tickets<'a> {
+    pub(super) fn new(lane: &'a Lane, class: Class, timer: Timer) -> Self {
+        Self { lane, class, timer, of_waitlists: BTreeMap::new(), of_slots: BTreeMap::new() }
+    }
+
+    /// Marks and lists a `schedule` of this many `jobs`, if it belongs to a `waitlist` or into the calendar.
     pub(super) fn list(&mut self, waitlist: Option<Waitlist>, schedule: &mut Entry, jobs: usize) {
+        let add = |lines: &mut String, schedule: &Entry| {
+            let at = due_at(&schedule.headers).unwrap_or_default().as_second();
+            // Writing to a string cannot fail.
+            let _ = writeln!(lines, "{jobs} {at} {}", schedule.subject);
+        };
         if let Some(waitlist) = waitlist {
             schedule.headers.insert(WAITLIST, waitlist.to_string());
-            let (subject, at) =
-                (&schedule.subject, due_at(&schedule.headers).unwrap_or_default().as_second());
-            // Writing to a string cannot fail.
-            let _ = writeln!(self.0.entry(waitlist).or_default(), "{jobs} {at} {subject}");
+            let subject = self.lane.ticket_subject(self.class, waitlist);
+            add(self.of_waitlists.entry(subject).or_default(), schedule);
+        }
+        if self.timer == Timer::Calendar
+            && let Some(slot) = move_to_calendar(&mut schedule.headers)
+        {
+            let subject = self.lane.slot_subject(self.class, slot);
+            add(self.of_slots.entry(subject).or_default(), schedule);
         }
     }
 
-    /// The messages to store. They must follow their schedules.
-    pub(super) fn into_entries(self, lane: &Lane, class: Class) -> Vec<Entry> {
-        let entries = self.0.into_iter().map(|(waitlist, lines)| Entry {
-            subject: lane.ticket_subject(class, waitlist),
-            headers: HeaderMap::new(),
-            payload: lines.into(),
-        });
-        entries.collect()
+    /// The messages to store one by one. Tickets come last, so that nobody reads one before its schedules exist.
+    pub(super) fn after(self, mut schedules: Vec<Entry>) -> Vec<Entry> {
+        schedules.extend(entries(self.of_slots).chain(entries(self.of_waitlists)));
+        schedules
     }
+
+    /// The messages to store atomically. Only the beginning is stored if the storage fills up, so the calendar's
+    /// tickets come first: a schedule must not be left without one.
+    pub(super) fn around(self, schedules: Vec<Entry>) -> Vec<Entry> {
+        entries(self.of_slots).chain(schedules).chain(entries(self.of_waitlists)).collect()
+    }
+}
+
+fn entries(tickets: BTreeMap<String, String>) -> impl Iterator<Item = Entry> {
+    let entry = |(subject, lines): (String, String)| Entry {
+        subject,
+        headers: HeaderMap::new(),
+        payload: lines.into(),
+    };
+    tickets.into_iter().map(entry)
 }
 
 /// The schedules on a ticket.

@@ -14,10 +14,10 @@ use bytes::Bytes;
 use model::{Class, Domain, JobId, Timestamp};
 use tokio::time::Instant;
 
-use super::overdue::due_at;
 use super::scheduled_batch::{self, StoredBatch};
 use super::schedules::{last, schedule_headers};
 use super::tickets::WAITLIST;
+use super::timers::{CALENDAR_TIME, due_at};
 use crate::nats::commit::Entry;
 use crate::{Lane, Publisher, QueueError, Stage};
 
@@ -242,10 +242,10 @@ impl JobLocation<'_> {
 }
 
 /// Copies the headers that define a schedule, without the conditions of its publish.
-pub(crate) fn schedule_headers_of(message: &StreamMessage) -> HeaderMap {
+fn schedule_headers_of(message: &StreamMessage) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    let batch = HeaderName::from_static(scheduled_batch::HEADER);
-    for name in [NATS_SCHEDULE, NATS_SCHEDULE_TARGET, batch, HeaderName::from_static(WAITLIST)] {
+    let own = [scheduled_batch::HEADER, WAITLIST, CALENDAR_TIME].map(HeaderName::from_static);
+    for name in [NATS_SCHEDULE, NATS_SCHEDULE_TARGET].into_iter().chain(own) {
         if let Some(value) = message.headers.get(name.clone()) {
             headers.insert(name, value.clone());
         }

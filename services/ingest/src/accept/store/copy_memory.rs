@@ -92,7 +92,7 @@ pub(crate) fn size(job: &Job) -> usize {
     let tags: usize = tags.map(|(name, value)| name.len() + value.len()).sum();
     let content = match &job.body {
         model::Body::Inline(bytes) => bytes.len(),
-        model::Body::Blob(_) => 0,
+        model::Body::Shared(_) => 0,
     };
     JOB_OVERHEAD + tags + content
 }

@@ -131,7 +131,7 @@ impl LaneChooser {
     }
 
     /// The overflow lane for `job`.
-    pub(crate) fn overflow(&self, job: &Job) -> &Lane {
+    fn overflow(&self, job: &Job) -> &Lane {
         self.lanes.overflow(&job.tenant)
     }
 }

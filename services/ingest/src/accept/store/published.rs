@@ -66,10 +66,7 @@ pub(crate) fn refusal(error: &QueueError) -> Refusal {
     let reason = reason(error);
     tracing::warn!(%error, reason = reason.name(), "message not accepted");
     let problem = match error {
-        QueueError::Full(_) => {
-            "the queue is full and nothing was queued; try again later, or raise nats.ready_bytes"
-        }
-        QueueError::StorageFull(_) => STORAGE_FULL,
+        QueueError::Full(_) | QueueError::StorageFull(_) => STORAGE_FULL,
         QueueError::TooLarge(_) => "the message is too large for the queue, and nothing was queued",
         QueueError::Unacknowledged(_) | QueueError::NotKnown => {
             "the queue did not acknowledge the message, which may be queued or not; repeat the call with the same \

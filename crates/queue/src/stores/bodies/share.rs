@@ -1,4 +1,4 @@
-//! Limits the large bodies of each tenant to a share of the storage.
+//! Limits the shared bodies of each tenant to a share of the storage.
 //!
 //! Each process counts a tenant's bodies every few seconds, and adds those that it stores in between. So several
 //! processes together can exceed a share by what they store in that time.
@@ -14,13 +14,13 @@ use tokio::time::Instant;
 use super::PutError;
 use crate::QueueError;
 
-/// A divisor of the storage. Ready jobs and events may take half, so with a quarter one tenant stays below the
-/// 80 % at which ingest refuses all mail.
+/// A divisor of the storage. Events and the smaller streams may take 40 %, so with a quarter one tenant stays below
+/// the 75 % at which ingest refuses bulk mail.
 const SHARE: u64 = 4;
 /// How long a count is used.
 const COUNT_TTL: Duration = Duration::from_secs(2);
 
-/// The storage that tenants use for large bodies.
+/// The storage that tenants use for shared bodies.
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
     /// The file storage of the smallest server, in bytes. Zero if it is unknown: then there is no limit.

@@ -1,0 +1,53 @@
+//! Keeps the shared bodies that were read last, as they are stored. So one read serves many jobs (ADR 74).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::SharedBody;
+use moka::future::Cache;
+use moka::policy::EvictionPolicy;
+use queue::SharedBodies;
+
+use super::bodies::BodyError;
+
+/// A campaign has one body for each call: this holds more than two thousand newsletters.
+const MAX_BYTES: u64 = 64 << 20;
+const MAX_IDLE: Duration = Duration::from_secs(5 * 60);
+
+/// Reads shared bodies. One per worker.
+pub(crate) struct BodyCache {
+    store: SharedBodies,
+    cached: Cache<String, Bytes>,
+}
+
+impl BodyCache {
+    pub(crate) fn new(store: SharedBodies) -> Self {
+        let cached = Cache::builder()
+            .eviction_policy(EvictionPolicy::lru())
+            .weigher(|_: &String, body: &Bytes| u32::try_from(body.len()).unwrap_or(u32::MAX))
+            .max_capacity(MAX_BYTES)
+            .time_to_idle(MAX_IDLE)
+            .build();
+        Self { store, cached }
+    }
+
+    /// The stored bytes of `body`. Jobs that ask at the same time share a read.
+    pub(crate) async fn get(&self, body: &SharedBody) -> Result<Bytes, BodyError> {
+        let read =
+            async { self.store.get(&body.name).await.map_err(Arc::new)?.ok_or(BodyError::Gone) };
+        match body.jobs {
+            1 => read.await,
+            _ => self
+                .cached
+                .try_get_with_by_ref(&body.name, read)
+                .await
+                .map_err(Arc::unwrap_or_clone),
+        }
+    }
+
+    /// Drops a damaged body. The next read may reach an intact replica.
+    pub(crate) async fn forget(&self, body: &SharedBody) {
+        self.cached.invalidate(&body.name).await;
+    }
+}
