@@ -8,7 +8,7 @@
 chosen = $(addprefix $1/,$(or $(WHAT),$2))
 
 # Runs if WHAT is missing or unknown.
-lint/% generate/% proof/% interop/% chart/% bench/%:
+lint/% generate/% proof/% soak/% interop/% chart/% bench/%:
 	@echo 'make $(@D) needs one of these choices$(if $(WHAT), instead of WHAT=$*):' >&2
 	@awk -F ':.*## ' 'sub("^$(@D)/", "WHAT=") && NF > 1 { printf "  %-19s%s\n", $$1, $$2 }' Makefile >&2
 	@exit 2
@@ -144,7 +144,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   smtp_in/password_guessing_delays_no_valid_login \
   sources/mail_leaves_from_its_pool \
   storage/a_backlog_costs_little \
-  storage/large_bodies_leave_the_store \
+  storage/shared_bodies_leave_the_store \
   submit/no_client_exhausts_memory \
   webhooks/no_webhook_is_lost)
 TESTS ?= $(patsubst %.rs,%::,$(notdir $(PROOF_FILES)))
@@ -159,6 +159,20 @@ proof/sabotage: tools ## Break each guarantee in turn, and check that a test fai
 
 proof/powercut: tools ## Cut the power of nats-servers while mail is accepted (needs root)
 	cargo test --locked --release --package tests --test powercut -- --ignored --nocapture --test-threads 1
+
+soak: $(call chosen,soak,campaign different faults) ## Send a large sender's day, with the defaults; by default all three parts (needs an idle machine)
+
+# POSTRIDER_SOAK_MESSAGES changes the size. The nats-servers get GOMEMLIMIT as in the chart: 90 % of their memory limit.
+SOAK = POSTRIDER_PROOF=1 cargo test --locked --release --package tests --test e2e -- --nocapture
+
+soak/campaign: tools ## Send one newsletter to a million recipients, all due in the same second
+	GOMEMLIMIT=858MiB $(SOAK) a_campaign_leaves_a_small_queue
+
+soak/different: tools ## Send 100,000 different newsletters through a nats-server with 512 MB
+	GOMEMLIMIT=439MiB $(SOAK) different_messages_need_little_memory
+
+soak/faults: tools ## Send 500,000 messages through a cluster whose processes are killed and frozen
+	$(SOAK) records_equal_the_ledger_under_fire
 
 interop: $(call chosen,interop,none) ## Test against other programs
 

@@ -16,3 +16,4 @@ mod a_wiped_queue_is_set_up_again;
 mod redis_catches_up_after_a_pause;
 mod sigterm_drains_without_duplicates;
 mod sigterm_ends_sessions_in_every_state;
+mod soak;

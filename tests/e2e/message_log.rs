@@ -17,7 +17,7 @@ async fn start_events(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
 }
 
 /// Waits until the log says that it has all events that exist now.
-async fn caught_up(api: &Api) -> anyhow::Result<()> {
+pub(crate) async fn caught_up(api: &Api) -> anyhow::Result<()> {
     let now = SystemClock.now();
     eventually("the log catches up", PATIENCE, async || {
         let answer = statistics(api, StatisticsRequest::default()).await.ok();
@@ -44,12 +44,12 @@ async fn statistics(api: &Api, request: StatisticsRequest) -> anyhow::Result<Sta
     Ok(api.log().statistics(request).await?.into_inner())
 }
 
-async fn total(api: &Api, request: StatisticsRequest) -> anyhow::Result<Counts> {
+pub(crate) async fn total(api: &Api, request: StatisticsRequest) -> anyhow::Result<Counts> {
     statistics(api, request).await?.total.context("no total")
 }
 
 /// The results of all pages.
-async fn search(api: &Api, mut request: SearchRequest) -> anyhow::Result<Vec<LogEntry>> {
+pub(crate) async fn search(api: &Api, mut request: SearchRequest) -> anyhow::Result<Vec<LogEntry>> {
     let mut all = Vec::new();
     loop {
         let page = api.log().search(request.clone()).await?.into_inner();

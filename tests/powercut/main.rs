@@ -45,8 +45,6 @@ const RATE: &str = "500/s";
 const LARGE_EVERY: u32 = 200;
 const LARGE: usize = 300 << 10;
 const SMALL: usize = 2600;
-/// Too large to stay inside a deferred job.
-const SET_ASIDE: usize = 6 << 10;
 /// The prefix of the recipients of large messages.
 const LARGE_TO: &str = "large";
 /// One in this many messages goes to a provider that is down for a while, and waits in a shared
@@ -160,7 +158,6 @@ async fn start(nodes: usize, sync: Sync, disks: &[Disk]) -> anyhow::Result<Clust
         .saying_anything()
         .storing_in(disks.iter().map(Disk::store).collect())
         .configured(|config| {
-            config.nats.ready_bytes = "600MiB".into();
             config.nats.event_bytes = "64MiB".into();
             config.delivery.limits.rate = RATE.into();
             config.mailsim.providers.push(RawProvider {
@@ -218,7 +215,7 @@ async fn accept_until_cut(
                 continue;
             }
             println!(
-                "{} are accepted, {batches} batches of deferred jobs and {bodies} of their bodies are stored",
+                "{} are accepted, {batches} batches of deferred jobs and {bodies} parts of large bodies are stored",
                 accepted.len() - known
             );
             is_cut = true;
@@ -256,14 +253,12 @@ fn mail(number: u32) -> (String, usize) {
         (format!("{LARGE_TO}{number}@gmail.example"), LARGE)
     } else if !number.is_multiple_of(DEFERRED_EVERY) {
         (format!("customer{number}@gmail.example"), SMALL)
-    } else if number.is_multiple_of(2) {
-        (format!("customer{number}@{CLOSED}.example"), SET_ASIDE)
     } else {
         (format!("customer{number}@{CLOSED}.example"), SMALL)
     }
 }
 
-/// How many batches of deferred jobs the queue holds, and how many of their bodies.
+/// How many batches of deferred jobs the queue holds, and how many parts of bodies.
 async fn set_aside(url: &str) -> anyhow::Result<(usize, u64)> {
     let (context, names) = streams(url).await?;
     let (mut batches, mut bodies) = (0, 0);

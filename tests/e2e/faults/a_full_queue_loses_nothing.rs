@@ -1,4 +1,4 @@
-//! The ready streams, the nats-server's storage or its disk are full. Ingest refuses mail, and
+//! The nats-server's storage or its disk is full. Ingest refuses mail, and
 //! names the cause and the remedy. Accepted mail is delivered once. Work resumes when there is room
 //! again.
 
@@ -11,7 +11,7 @@ use model::{ByteSize, Clock as _, SystemClock};
 use postrider::local::Service;
 use tests::{
     Api, Books, Cluster, Disk, Order, PATIENCE, Setup, completions, eventually, flush_all, keyed,
-    messages, submit_all, submit_stubbornly,
+    letter_of, messages, own_lanes, submit_all, submit_stubbornly,
 };
 use tokio::time::Instant;
 use tonic::Status;
@@ -24,11 +24,10 @@ use crate::support::under_fire::{balanced, read_stubbornly};
 use crate::support::wire::{State, Wire};
 
 const MESSAGES: usize = 700;
-/// Messages that come when a stream is full.
-const MORE: usize = 200;
 const CONNECTIONS: u32 = 6;
-/// Four streams of half a MiB, each of which takes some 400 messages.
-const READY_BYTES: &str = "2MiB";
+/// The storage limit of a nats-server that mail fills, and the size of that mail.
+const SMALL_STORE: u64 = 16 << 20;
+const NEWSLETTER: usize = 100 << 10;
 /// The storage limit of a nats-server that the test fills.
 const STORE: u64 = 128 << 20;
 /// The size of a disk that the test fills.
@@ -48,43 +47,44 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay of a scheduled message.
 const LATER: Duration = Duration::from_secs(3600);
 
+/// One provider's own lanes take the whole campaign that the storage has room for.
 #[tokio::test]
-async fn a_full_stream_loses_nothing() -> anyhow::Result<()> {
+async fn mail_is_refused_only_when_the_storage_is_full() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
-        .allowing("message not accepted")
+        .storing_at_most(ByteSize(SMALL_STORE))
+        .allowing("queue storage nearly full, refusing bulk mail")
+        .allowing("queue storage nearly full, refusing mail")
         .configured(|config| {
-            config.nats.lanes = 1;
-            config.nats.ready_bytes = READY_BYTES.into();
+            config.nats.event_bytes = "2MiB".into();
+            config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 2)];
         });
     let mut cluster = setup.start_with(0).await?;
     let (api, mut books) = (cluster.api(0)?, Books::default());
-    let refused = submit_until_refused(&api, &mut books).await?;
-    let accepted = books.accepted_count();
-    let count = accepted + MORE;
-    println!("{accepted} accepted");
-    refuses(&refused, "QUEUE_FULL", "nats.ready_bytes");
-    let stored = broker::streams(cluster.nats_url()?).await?;
-    let ready = stored.iter().filter(|(name, _)| name.starts_with("T-"));
-    let ready: u64 = ready.map(|(_, info)| info.state.messages).sum();
-    assert_eq!(ready, accepted as u64, "refused, and queued all the same");
-
-    // Other streams have room.
-    let bulk = SubmitRequest {
-        class: Class::Bulk.into(),
-        idempotency_key: "bulk".into(),
-        ..letter(accepted)
+    let refused = loop {
+        let to = format!("reader{}@gmail.example", books.accepted_count());
+        match api
+            .submit(SubmitRequest { class: Class::Bulk.into(), ..letter_of(NEWSLETTER, &to) })
+            .await
+        {
+            Ok(response) => books.accepted(response),
+            Err(refused) => break refused,
+        }
     };
-    books.accepted(api.submit(bulk).await?);
+    refuses(&refused, "QUEUE_FULL", "max_file_store");
+    let streams = broker::streams(cluster.nats_url()?).await?;
+    let stored: u64 = streams.values().map(|info| info.state.bytes).sum();
+    let share = stored as f64 / SMALL_STORE as f64;
+    assert!((0.74..0.97).contains(&share), "refused at {share} of the storage");
 
-    for worker in ["worker-1", "worker-2"] {
-        cluster.stack()?.start_worker(worker)?;
-    }
-    submit_up_to(&api, &mut books, count).await?;
+    cluster.start_workers(1).await?;
+    let count = books.accepted_count();
     read_stubbornly(&mut books, count, &api).await?;
     drained(cluster.nats_url()?).await?;
-    let duplicates = balanced(&books, &cluster, count)?;
-    assert!(duplicates.is_empty(), "{duplicates:#?}");
+    assert!(balanced(&books, &cluster, count)?.is_empty());
+    eventually("there is room again", PATIENCE, async || {
+        Ok(api.submit(tests::bulk("ann@gmail.example")).await.ok())
+    })
+    .await?;
     cluster.finish().await
 }
 

@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use model::ByteSize;
 use tests::{Cluster, PATIENCE, Setup, backlog, eventually, limited, provider};
 use tokio::time::Instant;
 
@@ -26,16 +25,12 @@ const NOTICE: Duration = Duration::from_secs(20);
 #[ignore = "measures for minutes: make proof"]
 async fn a_campaign_delays_no_other_tenant() -> anyhow::Result<()> {
     let campaign = backlog();
-    let setup = Setup::new(PROGRAM)
-        .tenant("globex")
-        .configured(|config| {
-            config.nats.lanes = 1;
-            config.nats.ack_wait = "30s".into();
-            config.nats.ready_bytes = ByteSize(room(campaign)).to_string();
-            config.delivery.providers = vec![limited("limited", RATE)];
-            config.mailsim.providers = vec![provider("limited"), provider("free")];
-        })
-        .storing_at_most(ByteSize(room(campaign) * 4));
+    let setup = Setup::new(PROGRAM).tenant("globex").configured(|config| {
+        config.nats.lanes = 1;
+        config.nats.ack_wait = "30s".into();
+        config.delivery.providers = vec![limited("limited", RATE)];
+        config.mailsim.providers = vec![provider("limited"), provider("free")];
+    });
     let pair = Pair::start(setup).await?;
     let cluster = &pair.troubled;
 
@@ -57,11 +52,6 @@ async fn a_campaign_delays_no_other_tenant() -> anyhow::Result<()> {
     pair.ensure_undelayed("while a campaign waits", waiting)?;
     pair.ensure_undelayed("while a campaign passes", passing)?;
     pair.finish().await
-}
-
-/// Bytes for the four ready streams together.
-fn room(campaign: usize) -> u64 {
-    (campaign as u64 * (11 << 10) * 4).max(8 << 30)
 }
 
 /// Queues the first tenant's campaign.

@@ -35,10 +35,12 @@ async fn nothing_fills_up_unseen() -> anyhow::Result<()> {
         .iter()
         .find(|(name, info)| name.starts_with("T-") && info.state.bytes > 0)
         .context("no job")?;
-    let (bytes, limit) = (lane.state.bytes as f64, lane.config.max_bytes as f64);
+    let bytes = lane.state.bytes as f64;
     gauge(&cluster, "stream_size_bytes", &format!("\"{name}\""), |size| size == bytes).await?;
-    gauge(&cluster, "stream_usage_ratio", &format!("\"{name}\""), |share| share == bytes / limit)
-        .await?;
+    let events_state = &broker::streams(cluster.nats_url()?).await?["EVENTS"];
+    let least = events_state.state.bytes as f64 / events_state.config.max_bytes as f64;
+    let is_share = |share: f64| least > 0.0 && (least..least * 10.0).contains(&share);
+    gauge(&cluster, "stream_usage_ratio", "\"EVENTS\"", is_share).await?;
     // An empty Redis takes about a megabyte.
     let is_redis = |bytes: f64| (500e3..4e6).contains(&bytes);
     gauge(&cluster, "redis_memory_bytes", "", is_redis).await?;

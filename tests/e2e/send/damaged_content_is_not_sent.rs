@@ -6,7 +6,7 @@ use api::v1::submit_request::Content;
 use api::v1::{EventKind, SubmitRequest};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use model::{Body, Class, Domain, Job, JobId, Packing};
+use model::{Body, Class, Domain, Job, JobId, Packing, SharedBody};
 use queue::{JobLease, Lane, PulledMessage, Queue, Stage};
 use tests::{Books, PATIENCE, Setup, letter};
 
@@ -65,22 +65,21 @@ async fn damaged_stored_bodies_are_not_sent() -> anyhow::Result<()> {
     books.accepted(api.submit(of_size("ann@gmail.example", LARGE)).await?);
 
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
-    let (blobs, (job, lease)) = (queue.blobs().await?, take(&queue).await?);
-    let Body::Blob(name) = &job.body else {
+    let (bodies, (job, lease)) = (queue.bodies().await?, take(&queue).await?);
+    let Body::Shared(SharedBody { name, .. }) = &job.body else {
         bail!("the content is in the job");
     };
-    let good = blobs.get(name).await?;
+    let good = bodies.beginning(name).await?.context("the body is gone")?;
     let jetstream = async_nats::jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
-    let objects = jetstream.get_object_store("bodies").await?;
-    let damaged = with_its_end_changed(&good)?;
-    objects.put(name.as_str(), &mut &damaged[..]).await?;
+    let first_part = format!("body.{name}.part.0");
+    jetstream.publish(first_part.clone(), with_its_end_changed(&good)?).await?.await?;
     lease.release().await;
 
     cluster.stack()?.start_worker("worker-1")?;
     let said = format!("body {name} does not match its checksum");
     cluster.logged("worker-1", &said).await?;
     assert!(cluster.ledger()?.is_empty());
-    objects.put(name.as_str(), &mut &good[..]).await?;
+    jetstream.publish(first_part, good).await?.await?;
     let mut events = api.events().await?;
     books.read_until_ended(1, &mut events, PATIENCE).await?;
     assert_eq!(cluster.ledger()?.len(), 1);

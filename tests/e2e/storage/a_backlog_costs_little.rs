@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use mailsim::config::{RawDownWindow, RawProvider};
-use model::ByteSize;
 use postrider::config::RawConfig;
 use tests::meter::{self, median};
 use tests::{Cluster, Setup, backlog, number, provider};
@@ -50,10 +49,9 @@ async fn a_backlog_costs_little() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
         .with_cluster_lanes()
         .tenant("globex")
-        .configured(|config| *config = world(stopped, backlog))
+        .configured(|config| *config = world(stopped))
         // The nats-server is busy removing the postponed jobs.
-        .allowing("job leases not confirmed by the nats-server")
-        .storing_at_most(ByteSize(room(backlog) * 4));
+        .allowing("job leases not confirmed by the nats-server");
     let (mut cluster, quiet) = setup.start_pair(1).await?;
     let mut watch = Watch::new(&cluster)?;
     for warm in [&cluster, &quiet] {
@@ -101,20 +99,13 @@ fn stopped_provider(how: &str) -> anyhow::Result<RawProvider> {
     Ok(stopped)
 }
 
-/// The defaults, with room for the whole backlog in one stream. The other streams get as much, and
-/// never use it.
-fn world(stopped: RawProvider, backlog: usize) -> RawConfig {
+/// The defaults.
+fn world(stopped: RawProvider) -> RawConfig {
     let mut config = RawConfig::default();
-    config.nats.ready_bytes = ByteSize(room(backlog)).to_string();
     config.delivery.ehlo_name = "mail.postrider.example".into();
     config.mailsim.providers = (0..4).map(|number| provider(&format!("p{number}"))).collect();
     config.mailsim.providers.push(stopped);
     config
-}
-
-/// Bytes for all ready streams together. The default lanes have 12 streams.
-fn room(backlog: usize) -> u64 {
-    (backlog as u64 * (11 << 10) * 12).max(8 << 30)
 }
 
 /// Messages per second to others.

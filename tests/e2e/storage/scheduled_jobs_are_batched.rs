@@ -287,7 +287,6 @@ async fn a_partial_batch_does_not_count_as_stored() -> anyhow::Result<()> {
     let cluster = setup.saying_anything().start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
     let queue = Queue::connect(queue::Settings {
-        ready_bytes: ByteSize(STORE / 8),
         event_bytes: ByteSize(STORE / 8),
         ..broker::settings(&url)
     })

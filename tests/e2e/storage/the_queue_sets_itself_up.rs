@@ -39,14 +39,14 @@ async fn services_start_together_on_an_empty_queue() -> anyhow::Result<()> {
 #[tokio::test]
 async fn changed_settings_reach_the_streams() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
-        config.nats.ready_bytes = "64MiB".into();
+        config.nats.event_bytes = "64MiB".into();
         config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 2)];
     });
     let mut cluster = setup.start_with(0).await?;
-    assert_about(ready_bytes(cluster.nats_url()?).await?, 64 << 20);
+    assert_eq!(event_bytes(cluster.nats_url()?).await?, 64 << 20);
     cluster.api(0)?.submit(letter("ann@gmail.example")).await?;
 
-    let environment = [("POSTRIDER__NATS__READY_BYTES", "128MiB")];
+    let environment = [("POSTRIDER__NATS__EVENT_BYTES", "128MiB")];
     cluster.take("ingest")?.stop(PATIENCE).await?;
     cluster.start_service(&Service {
         name: "ingest-again",
@@ -54,7 +54,7 @@ async fn changed_settings_reach_the_streams() -> anyhow::Result<()> {
         environment: &environment,
     })?;
     cluster.logged("ingest-again", "ingest listening").await?;
-    assert_about(ready_bytes(cluster.nats_url()?).await?, 128 << 20);
+    assert_eq!(event_bytes(cluster.nats_url()?).await?, 128 << 20);
 
     cluster.start_service(&Service {
         name: "worker-1",
@@ -66,7 +66,7 @@ async fn changed_settings_reach_the_streams() -> anyhow::Result<()> {
 }
 
 /// The streams whose data belongs to waiting jobs, and so must not expire.
-const KEPT: [&str; 4] = ["BODIES", "KV_cancelled", "LARGE_BODIES", "OBJ_bodies"];
+const KEPT: [&str; 2] = ["BODIES", "KV_cancelled"];
 
 #[tokio::test]
 async fn no_process_shortens_body_retention() -> anyhow::Result<()> {
@@ -110,14 +110,7 @@ async fn a_lane_with_mail_cannot_be_removed() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-/// Rounding to equal shares may lose one byte for each stream.
-fn assert_about(bytes: i64, wanted: i64) {
-    assert!((wanted - 64..=wanted).contains(&bytes), "{bytes}, not {wanted}");
-}
-
-/// The total size limit of all streams of ready jobs.
-async fn ready_bytes(url: &str) -> anyhow::Result<i64> {
-    let streams = broker::streams(url).await?;
-    let ready = streams.iter().filter(|(name, _)| name.starts_with("T-") || name.starts_with("B-"));
-    Ok(ready.map(|(_, info)| info.config.max_bytes).sum())
+/// The size limit of the stream of events.
+async fn event_bytes(url: &str) -> anyhow::Result<i64> {
+    Ok(broker::streams(url).await?["EVENTS"].config.max_bytes)
 }

@@ -26,7 +26,6 @@ pub(crate) fn settings(url: &str) -> Settings {
         replicas: 1,
         hashed_lanes: 4,
         own_lanes: vec![],
-        ready_bytes: ByteSize(1 << 30),
         event_bytes: ByteSize(1 << 30),
         event_age: Duration::from_secs(3600),
         body_age: Duration::from_secs(3600),

@@ -1,5 +1,7 @@
 //! Decides whether ingest accepts messages now: only while the queue stores them safely and has room.
 
+mod growth;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +15,9 @@ use telemetry::Gauge;
 use tokio::time::Instant;
 use tonic_health::server::HealthReporter;
 
-/// How often the nats-servers are checked. A reconnect also triggers a check.
+use self::growth::Growth;
+
+/// How often the nats-servers are checked. A reconnect also triggers a check, and so does much new mail.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Mail is refused from this storage usage on. A nats-server needs a restart after its disk was
 /// full, and accepted jobs still need space to be deferred.
@@ -65,12 +69,12 @@ impl State {
 
 /// Read by every call, written by [`watch`]; cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Readiness(Arc<RwLock<State>>);
+pub(crate) struct Readiness(Arc<RwLock<State>>, Arc<Growth>);
 
 impl Readiness {
     /// Ready: the queue was checked when the process started.
     pub(crate) fn ready() -> Self {
-        Self(Arc::new(RwLock::new(State::Ready)))
+        Self(Arc::new(RwLock::new(State::Ready)), Arc::default())
     }
 
     /// Returns a refusal unless the queue can store messages safely.
@@ -108,6 +112,11 @@ impl Readiness {
         let problem = "the nats-server's file storage is too full for bulk mail, and nothing was queued; try again \
                        later, or raise max_file_store in its jetstream block";
         Err(Refusal::new(Reason::QueueFull, problem).retry(CHECK_INTERVAL))
+    }
+
+    /// Notes that this many `bytes` are being stored.
+    pub(crate) fn count(&self, bytes: usize) {
+        self.1.add(bytes as u64);
     }
 
     /// Waits until the state is one of `states`.
@@ -186,6 +195,7 @@ pub(crate) async fn watch(
             () = shutdown.requested() => break,
             changed = connections.changed() => if changed.is_err() { break },
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            () = readiness.1.needs_check() => {}
         }
         check_queue(&queue, &readiness, &reporter.storage_usage).await;
         reporter.report(readiness.get()).await;
@@ -222,6 +232,7 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, storage_usage: &Gauge
     }
     if let Ok(condition) = &checked {
         storage_usage.set([([], condition.fullness)]);
+        readiness.1.set_storage(condition.smallest_storage);
     }
     readiness.update(&checked);
 }

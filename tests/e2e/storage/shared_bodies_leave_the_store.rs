@@ -1,4 +1,4 @@
-//! A large body stays in the store while a job needs it, and no longer. One tenant's large bodies
+//! A shared body stays in the store while a job needs it, and no longer. One tenant's bodies
 //! cannot fill the store.
 
 use std::time::Duration;
@@ -6,11 +6,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::v1::{EventKind, SubmitRequest};
 use async_nats::jetstream;
+use futures_util::StreamExt as _;
 use jiff::SignedDuration;
 use mailsim::config::Tls;
 use mailsim::ledger::{Entry, Outcome};
-use model::{ByteSize, Class, Clock as _, Domain, JobId, MessageId, SystemClock};
-use queue::{LargeBody, Queue, Settings};
+use model::{ByteSize, Class, Clock as _, Domain, JobId, SystemClock};
+use queue::{Queue, Settings};
 use tests::{Books, Cluster, PATIENCE, Setup, eventually, flush_all, odd_provider, raw, sized};
 use tokio::time::Instant;
 use tonic::Code;
@@ -21,13 +22,14 @@ use crate::support::broker;
 use crate::support::drained::drained;
 
 const MIB: usize = 1 << 20;
-/// Just too large to be stored in a job.
-const LARGE: usize = 300 << 10;
+/// The copies for this many recipients are too large for their jobs.
+const NEWSLETTER: usize = 30 << 10;
+const READERS: usize = 20;
 const SMALL_STORE: u64 = 16 << 20;
 /// How soon after its last job a body must be gone.
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: SignedDuration = SignedDuration::from_hours(1);
-const SHARE_IS_FULL: &str = "tenant's share of the storage is full, refusing its large message";
+const SHARE_IS_FULL: &str = "tenant's share of the storage is full, refusing its message";
 
 #[tokio::test]
 async fn more_mail_than_the_store_holds_passes_through() -> anyhow::Result<()> {
@@ -64,30 +66,33 @@ async fn a_deferred_recipient_gets_the_body_after_a_restart() -> anyhow::Result<
         config.mailsim.providers.push(busy);
     });
     let mut cluster = setup.start_with(1).await?;
-    let (api, content) = (cluster.api(0)?, message_of(LARGE));
+    let (api, content) = (cluster.api(0)?, message_of(NEWSLETTER));
+    let readers = (1..READERS).map(|number| format!("reader{number}@gmail.example"));
     let request = SubmitRequest {
-        recipients: vec!["ann@gmail.example".into(), "bob@busy.example".into()],
+        recipients: ["bob@busy.example".to_owned()].into_iter().chain(readers).collect(),
         ..raw("", content.clone())
     };
     let sent = api.submit(request).await?;
-    api.has_event(&sent.message_id, EventKind::Delivered).await?;
+    Books::default().read_until_ended(READERS - 1, &mut api.events().await?, PATIENCE).await?;
     api.has_event(&sent.message_id, EventKind::Deferred).await?;
     cluster.take("ingest")?.stop(PATIENCE).await?;
     stop_worker_and_wipe_redis(&mut cluster, "worker-1").await?;
     cluster.stack()?.nats_mut()[0].kill_and_restart().await?;
 
     let queue = connect(&cluster).await?;
-    assert_eq!(sweep(&queue).await?, 0);
+    queue.bodies().await?.remove_expired(SystemClock.now()).await?;
+    assert_eq!(parts(&cluster).await?, 1);
     let (publisher, class) = (queue.publisher(), Class::Transactional);
     let to: Domain = "busy.example".parse()?;
-    let job: JobId = sent.recipients[1].job_id.parse()?;
+    let job: JobId = sent.recipients[0].job_id.parse()?;
     let schedule = publisher.pending_schedule(class, &to, job).await?;
     let duplicate = schedule.context("the job is not scheduled")?.payload;
+    assert!(duplicate.len() < 1024, "the job has {} bytes", duplicate.len());
     let now = SystemClock.now();
     publisher.hasten(class, &to, job, now, Instant::now()).await?;
     cluster.stack()?.start_worker("worker-2")?;
     drained(cluster.nats_url()?).await?;
-    assert_eq!(arrived(&cluster)?, vec![sha256(&content); 2]);
+    assert_eq!(arrived(&cluster)?, vec![sha256(&content); READERS]);
     store_is_empty(&cluster).await?;
 
     // A duplicate finds neither the body nor a completion record in Redis.
@@ -96,7 +101,7 @@ async fn a_deferred_recipient_gets_the_body_after_a_restart() -> anyhow::Result<
     publisher.ready(lane, class, &to, JobId::fresh(), duplicate).await?;
     cluster.stack()?.start_worker("worker-3")?;
     drained(cluster.nats_url()?).await?;
-    assert_eq!(arrived(&cluster)?.len(), 2);
+    assert_eq!(arrived(&cluster)?.len(), READERS);
     cluster.finish().await
 }
 
@@ -134,42 +139,15 @@ async fn a_tenant_cannot_fill_the_store() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn bodies_without_jobs_are_removed() -> anyhow::Result<()> {
-    let setup = setup(SMALL_STORE).allowing("message not accepted");
-    let mut cluster = setup.start_with(0).await?;
-    let (api, content) = (cluster.api(0)?, message_of(LARGE));
-    let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
-
-    // A call fails after its body is stored.
-    for (name, mut stream) in broker::streams(cluster.nats_url()?).await? {
-        if name.starts_with("B-") {
-            stream.config.max_bytes = 1;
-            jetstream.update_stream(stream.config).await?;
-        }
+async fn a_body_without_jobs_leaves_after_its_expiry() -> anyhow::Result<()> {
+    let cluster = setup(SMALL_STORE).start_with(0).await?;
+    let bodies = connect(&cluster).await?.bodies().await?;
+    let (tenant, expires_at) = ("acme".parse()?, "2100-01-01T23:30:00Z".parse()?);
+    let name = bodies.put(&tenant, expires_at, &"left by a crash".into()).await?;
+    for (hours, is_kept) in [(-24, true), (0, true), (1, true), (2, false)] {
+        bodies.remove_expired(expires_at + HOUR * hours).await?;
+        assert_eq!(bodies.get(&name).await?.is_some(), is_kept, "after {hours} hours");
     }
-    let request = raw("ann@gmail.example", content.clone());
-    let refused =
-        api.submit(SubmitRequest { class: api::v1::Class::Bulk.into(), ..request.clone() });
-    assert_eq!(refused.await.unwrap_err().code(), Code::ResourceExhausted);
-    store_is_empty(&cluster).await?;
-
-    // One body has a ready job. A crash has left another.
-    api.submit(request).await?;
-    let (queue, tenant) = (connect(&cluster).await?, "acme".parse::<model::Tenant>()?);
-    let crashed = LargeBody::new(tenant, MessageId::fresh(), 1, SystemClock.now());
-    let blobs = queue.blobs().await?;
-    blobs.large().put(&crashed, &"x".into()).await?;
-    let before = SystemClock.now() - HOUR;
-    let removed = blobs.large().sweep(before, |_| None).await?;
-    assert_eq!(removed, 0, "their calls may be in progress");
-    let unreadable = blobs.large().sweep(before + 2 * HOUR, |_| None).await;
-    assert!(unreadable.is_err(), "an unreadable job may need any body");
-    assert_eq!(sweep(&queue).await?, 1);
-
-    cluster.stack()?.start_worker("worker-1")?;
-    drained(cluster.nats_url()?).await?;
-    assert_eq!(arrived(&cluster)?, [sha256(&content)]);
-    store_is_empty(&cluster).await?;
     cluster.finish().await
 }
 
@@ -178,7 +156,6 @@ fn setup(bytes: u64) -> Setup {
     let setup = Setup::new(PROGRAM).storing_at_most(ByteSize(bytes));
     setup.configured(|config| {
         config.nats.lanes = 1;
-        config.nats.ready_bytes = "4MiB".into();
         config.nats.event_bytes = "2MiB".into();
     })
 }
@@ -186,13 +163,6 @@ fn setup(bytes: u64) -> Setup {
 async fn connect(cluster: &Cluster) -> anyhow::Result<Queue> {
     let settings = Settings { hashed_lanes: 1, ..broker::settings(cluster.nats_url()?) };
     Ok(Queue::connect(settings).await?)
-}
-
-/// Sweeps as if all bodies were old, and returns the number of removed ones.
-async fn sweep(queue: &Queue) -> anyhow::Result<usize> {
-    let (blobs, before) = (queue.blobs().await?, SystemClock.now() + HOUR);
-    let sweep = blobs.large().sweep(before, |job| api::decode_job(job).ok());
-    Ok(sweep.await?)
 }
 
 async fn stop_worker_and_wipe_redis(cluster: &mut Cluster, worker: &str) -> anyhow::Result<()> {
@@ -207,10 +177,16 @@ fn arrived(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     Ok(accepted.filter_map(|entry| entry.sha256).collect())
 }
 
+/// The number of stored parts of bodies.
+async fn parts(cluster: &Cluster) -> anyhow::Result<usize> {
+    let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
+    let stream = jetstream.get_stream("BODIES").await?;
+    Ok(stream.info_with_subjects("body.*.*.*.*.part.*").await?.count().await)
+}
+
 async fn store_is_empty(cluster: &Cluster) -> anyhow::Result<()> {
-    eventually("all large bodies are removed", MINUTE, async || {
-        let left = broker::messages(cluster.nats_url()?, &["OBJ_bodies"]).await?;
-        Ok((left == 0).then_some(()))
+    eventually("all bodies are removed", MINUTE, async || {
+        Ok((parts(cluster).await? == 0).then_some(()))
     })
     .await
 }
