@@ -83,6 +83,7 @@ pub static CALLS: &[Call] = &[
     call("Messages/Watch",                 Either(Read),     Frequent, "GET /v1/events",                       "watch_events"),
 
     call("Log/Search",                     Either(Read),     Frequent, "GET /v1/log",                          "search_log"),
+    call("Log/ListEvents",                 Either(Read),     Frequent, "GET /v1/log/events",                   "list_events"),
     call("Log/Statistics",                 Either(Read),     Never,    "GET /v1/statistics",                   "get_statistics"),
     call("Log/GetUsage",                   Either(Read),     Never,    "GET /v1/usage",                        "get_usage"),
 
