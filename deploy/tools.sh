@@ -19,6 +19,7 @@
 #   rbldnsd        a server for DNS blocklists, for the tests
 #   schemathesis   schemathesis and openapi-spec-validator
 #   tokio-console  tokio-console
+#   vendors        the clients of Resend, Mailgun, SES and SendGrid for Python and Node, and django-anymail
 #   webhooks       the Python and Node libraries of Standard Webhooks
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -123,6 +124,13 @@ clients() {
     fi
 }
 
+vendors() {
+    has npm || fail "install Node: it is needed to run the vendors' clients"
+    python_environment vendors boto3==1.45.8 sendgrid==6.12.5 resend==2.60.0 Django==5.2.20 'django-anymail[amazon-ses,resend,sendgrid]==15.3' django-ses==4.11.1 dkimpy==1.1.8
+    [ -d .tools/vendors/node_modules/resend ] || npm install --silent --prefix .tools/vendors \
+        @aws-sdk/client-sesv2@3.1193.0 @aws-sdk/client-ses@3.1179.0 nodemailer@11.2.1 @sendgrid/mail@8.1.6 mailgun.js@14.0.1 form-data@4 resend@6.45.0
+}
+
 webhooks() {
     local libraries=.tools/webhooks
     has npm || fail "install Node: it is needed to run a receiver of webhooks"
@@ -190,7 +198,7 @@ bench)
     [ -x /usr/sbin/smtp-source ] || from_debian postfix
     [ -x /usr/sbin/opendkim ] || from_debian opendkim
     ;;
-browser | clients | cluster | collector | fuzz | webhooks) "$1" ;;
+browser | clients | cluster | collector | fuzz | vendors | webhooks) "$1" ;;
 dkimpy) python_environment dkimpy dkimpy==1.1.8 ;;
 dnssec)
     [ -x /usr/sbin/unbound ] || from_debian unbound
