@@ -14,7 +14,7 @@ const GATES: [(&str, &[&str]); 5] = [
 ];
 
 /// The crates that may use other crates, because several services would otherwise join those in the same way.
-const JOINING_CRATES: [&str; 2] = ["access", "records"];
+const JOINING_CRATES: [&str; 3] = ["access", "dialects", "records"];
 
 #[test]
 fn crates_depend_on_model_alone() -> anyhow::Result<()> {
