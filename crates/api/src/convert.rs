@@ -12,6 +12,11 @@ pub fn class_from_wire(number: i32) -> Option<Class> {
     }
 }
 
+/// Like [`class_from_wire`], but `None` also if it is unspecified.
+pub fn named_class(number: i32) -> Option<Class> {
+    class_from_wire(number).filter(|_| number != i32::from(v1::Class::Unspecified))
+}
+
 /// Converts a class to the wire.
 pub fn class_to_wire(class: Class) -> v1::Class {
     match class {

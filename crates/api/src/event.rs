@@ -50,6 +50,11 @@ pub fn ends_job(event: &v1::Event) -> bool {
     is_terminal && event.report_id.is_empty() && !event.at_submission
 }
 
+/// Whether the event was recorded when its message was submitted.
+pub fn is_first_of_job(event: &v1::Event) -> bool {
+    event.kind() == v1::EventKind::Accepted || event.at_submission
+}
+
 /// Converts an event kind from the wire. `None` if it is unspecified, unknown, or not about a job.
 pub fn kind_from_wire(number: i32) -> Option<EventKind> {
     match v1::EventKind::try_from(number).ok()? {
@@ -193,6 +198,7 @@ pub(crate) fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
         header_message_id: message.header_message_id.clone(),
         size_bytes: message.size,
         api_key: message.api_key.clone(),
+        original_recipient: message.original_recipient.clone(),
     }
 }
 
@@ -203,6 +209,7 @@ pub(crate) fn summary_from_wire(message: v1::MessageSummary) -> MessageSummary {
         header_message_id: message.header_message_id,
         size: message.size_bytes,
         api_key: message.api_key,
+        original_recipient: message.original_recipient,
     }
 }
 
@@ -278,6 +285,7 @@ mod tests {
                 header_message_id: "<1@shop.example>".into(),
                 size: 1234,
                 api_key: "shop".into(),
+                original_recipient: "ann@Example.com".into(),
             })),
         }
     }

@@ -1,8 +1,11 @@
 //! Jobs as the queue stores them.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use model::{
-    Address, Body, Dsn, Job, JobId, Labels, MessageId, Packing, Postponement, RecipientKey,
+    Address, Body, Dsn, Job, JobId, Labels, MessageId, MessageSummary, Packing, Postponement,
+    RecipientKey,
 };
 use prost::Message as _;
 
@@ -96,6 +99,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         packing: packing.into(),
         wants_bounce_mail: job.wants_bounce_mail,
         from_domain: from_domain.map(ToString::to_string).unwrap_or_default(),
+        summary: Some(summary_to_wire(job)),
     };
     wire.encode_to_vec()
 }
@@ -133,9 +137,21 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         internal::job::Body::Blob(blob) => Body::Blob(blob.name),
     };
     let recipient: Address = wire.recipient.parse().map_err(|_| Field("recipient"))?;
+    let message_id = MessageId::from_bytes(exactly(&wire.message_id, "message_id")?);
+    let summary = wire.summary.unwrap_or_default();
+    let summary = MessageSummary {
+        subject: summary.subject,
+        from: summary.from.unwrap_or(wire.sender),
+        header_message_id: (summary.header_message_id)
+            .unwrap_or_else(|| message_id.in_header(&from_domain)),
+        size: wire.body_size,
+        api_key: summary.api_key,
+        original_recipient: summary.original_recipient,
+    };
     Ok(Job {
         id: JobId::from_bytes(exactly(&wire.id, "id")?),
-        message_id: MessageId::from_bytes(exactly(&wire.message_id, "message_id")?),
+        message_id,
+        summary: Arc::new(summary),
         tenant: wire.tenant.parse().map_err(|_| Field("tenant"))?,
         class: class_from_wire(wire.class).ok_or(Field("class"))?,
         pool: optional(&wire.pool, "pool")?,
@@ -165,6 +181,21 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         is_tracked: wire.is_tracked,
         postponed_for,
     })
+}
+
+/// Leaves out what follows from the other fields of the job, so that it stays small.
+fn summary_to_wire(job: &Job) -> internal::JobSummary {
+    let summary = &job.summary;
+    let unless = |text: &String, implied: String| (*text != implied).then(|| text.clone());
+    let sender = job.sender.as_ref().map(ToString::to_string).unwrap_or_default();
+    let own_id = job.message_id.in_header(&job.from_domain);
+    internal::JobSummary {
+        subject: summary.subject.clone(),
+        from: unless(&summary.from, sender),
+        header_message_id: unless(&summary.header_message_id, own_id),
+        api_key: summary.api_key.clone(),
+        original_recipient: summary.original_recipient.clone(),
+    }
 }
 
 fn optional<T: std::str::FromStr>(
@@ -228,6 +259,14 @@ mod tests {
             send_at: None,
             expires_at: Timestamp::from_second(1_700_100_000).unwrap(),
             labels: Labels { tags: [("a".into(), "b".into())].into(), ..Labels::default() },
+            summary: Arc::new(MessageSummary {
+                subject: "hi".into(),
+                from: "orders@shop.example".into(),
+                header_message_id: "<1@shop.example>".into(),
+                size: body.len() as u64,
+                api_key: "shop".into(),
+                original_recipient: "ann@Example.com".into(),
+            }),
             dsn: Dsn { ret: "HDRS".into(), ..Dsn::default() },
             require_tls: true,
             tls_optional: true,
@@ -249,6 +288,16 @@ mod tests {
             let job = Job { packing, ..job() };
             assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
         }
+    }
+
+    #[test]
+    fn a_job_does_not_store_what_its_other_fields_say() {
+        let mut job = Job { sender: "orders@shop.example".parse().ok(), ..job() };
+        let own_id = job.message_id.in_header(&job.from_domain);
+        Arc::make_mut(&mut job.summary).header_message_id = own_id;
+        let stored = summary_to_wire(&job);
+        assert_eq!((stored.from, stored.header_message_id), (None, None));
+        assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
     }
 
     #[test]

@@ -14,7 +14,9 @@
 //! Output has every field, except the unused members of a `oneof`. Input may leave fields out, and may also use the
 //! standard mapping of protobuf (`messageId`, `"CLASS_BULK"`, integers as strings). It may give one
 //! string or enum value in place of a list, and the fields of `SubmitRequest.parts` and `UpdateTenantRequest.tenant` at the top
-//! level of the request.
+//! level of the request. Header fields may be an object. Tags may have numbers and booleans as values, or be a list of labels.
+
+mod short_forms;
 
 use std::sync::LazyLock;
 
@@ -33,7 +35,11 @@ const INLINED: [&str; 2] = [PARTS, "postrider.v1.UpdateTenantRequest.tenant"];
 const PARTS: &str = "postrider.v1.SubmitRequest.parts";
 
 /// Lists for which forms and templates send `""` to mean none. Not all lists: an empty one may mean "no restriction".
-const MAY_BE_BLANK: [&str; 2] = ["postrider.v1.MessageParts.cc", "postrider.v1.MessageParts.bcc"];
+const MAY_BE_BLANK: [&str; 3] = [
+    "postrider.v1.MessageParts.cc",
+    "postrider.v1.MessageParts.bcc",
+    "postrider.v1.MessageParts.reply_to",
+];
 
 const OUTPUT: SerializeOptions = SerializeOptions::new()
     .use_proto_field_name(true)
@@ -236,6 +242,7 @@ fn read_field(field: &FieldDescriptor, mut json: Value) -> Result<Option<Field>,
     {
         text.retain(|c| !matches!(c, '\r' | '\n'));
     }
+    let json = short_forms::spelled_out(field, json);
     let wrong = || JsonError::new(format!("must be {}", expected(&field.kind())));
     match field.kind() {
         _ if json.is_null() => Ok(None),

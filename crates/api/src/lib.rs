@@ -30,14 +30,14 @@ mod webhook;
 
 pub use blocklist::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS};
 pub use convert::{
-    bounce_class_to_wire, class_from_wire, class_to_wire, reply_to_wire, timestamp_from_wire,
-    timestamp_to_wire,
+    bounce_class_to_wire, class_from_wire, class_to_wire, named_class, reply_to_wire,
+    timestamp_from_wire, timestamp_to_wire,
 };
 pub use directory::{encode_record, read_record};
 pub use erasure::{hide_erased, is_erased, is_of_removed_tenant};
 pub use event::{
     decode_batch, decode_event, encode_batch, encode_event, ends_job, event_from_wire,
-    event_to_wire, kind_from_wire, kind_to_wire,
+    event_to_wire, is_first_of_job, kind_from_wire, kind_to_wire,
 };
 pub use failure::{decode_failure, encode_failure};
 pub use job::{DecodeError, decode_job, encode_job};
@@ -62,7 +62,9 @@ pub use tenant::{
 };
 pub use tls::check_tls_exemption;
 pub use tracking::tracking_to_wire;
-pub use webhook::{StoredWebhook, inbox_id, webhook_digest, webhook_key, webhook_prefix};
+pub use webhook::{
+    StoredWebhook, inbox_id, webhook_digest, webhook_key, webhook_prefix, webhook_secret,
+};
 
 /// The generated bindings of package `postrider.v1`.
 #[allow(missing_docs, clippy::all, reason = "generated; the .proto files are the documentation")]
@@ -83,7 +85,9 @@ pub mod internal {
 include!(concat!(env!("OUT_DIR"), "/clients.rs"));
 
 /// The longest name of a tag, in bytes.
-pub const TAG_NAME_LIMIT: usize = 64;
+pub const TAG_NAME_LIMIT: usize = 255;
+/// The tag that holds a message's header field X-Metadata. Some formats of webhooks show it as that field again.
+pub const METADATA_TAG: &str = "h:X-Metadata";
 
 /// The compiled `.proto` files of the public API, for gRPC reflection and [`json`].
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/postrider.bin"));

@@ -55,8 +55,8 @@ pub fn logged_event(
         next_attempt_at: details.send_at.map(timestamp_to_wire),
         ..v1::Event::default()
     });
-    let is_first = rest.kind() == v1::EventKind::Accepted || rest.at_submission;
-    let message = details.message.as_ref().filter(|_| is_first);
+    // The log keeps the size of erased mail.
+    let message = details.message.as_ref().filter(|_| !details.recipient.is_empty());
     let key = details.recipient_key.to_bytes();
     v1::Event {
         id: format!("{job}:{}", rest.id),

@@ -95,6 +95,7 @@ pub fn encode_api_key(key: &ApiKey) -> Vec<u8> {
         networks: key.networks.iter().map(ToString::to_string).collect(),
         created_at: key.created_at.map(timestamp_to_wire),
         expires_at: key.expires_at.map(timestamp_to_wire),
+        default_class: key.default_class.map_or(0, |class| crate::class_to_wire(class).into()),
     };
     wire.encode_to_vec()
 }
@@ -120,6 +121,7 @@ pub(crate) fn decode_api_key(bytes: &[u8]) -> Result<ApiKey, DecodeError> {
         networks: networks.collect::<Option<_>>().ok_or(Field("networks"))?,
         created_at: time(wire.created_at, "created_at")?,
         expires_at: time(wire.expires_at, "expires_at")?,
+        default_class: crate::named_class(wire.default_class),
     })
 }
 
@@ -161,6 +163,7 @@ mod tests {
             networks: vec![parse_network("192.0.2.0/24").unwrap()],
             created_at: Some(Timestamp::UNIX_EPOCH),
             expires_at: Some(Timestamp::UNIX_EPOCH),
+            default_class: Some(model::Class::Transactional),
             ..ApiKey::configured("acme".parse().unwrap(), [7; 32])
         }
     }

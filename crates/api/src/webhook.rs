@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use model::{KeyName, Tenant, Timestamp, WebhookId};
 use prost::Message as _;
@@ -161,6 +163,11 @@ pub fn webhook_prefix(tenant: Option<&Tenant>) -> String {
         Some(tenant) => format!("webhook.{tenant}."),
         None => "webhook.".to_owned(),
     }
+}
+
+/// A signing key as Standard Webhooks writes it.
+pub fn webhook_secret(key: &[u8]) -> String {
+    format!("whsec_{}", STANDARD.encode(key))
 }
 
 /// The value of `settings_sha256` for the webhook with this `id`. Settings that differ only in their order, or in

@@ -2,6 +2,7 @@
 //!
 //! Does no I/O, and has no rules of its own.
 
+pub mod event;
 pub mod mailgun;
 pub mod resend;
 pub mod sendgrid;

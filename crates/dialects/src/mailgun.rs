@@ -1,1 +1,4 @@
 //! The API of Mailgun.
+
+pub mod event;
+pub mod signature;

@@ -1,1 +1,3 @@
 //! The API of Resend.
+
+pub mod event;

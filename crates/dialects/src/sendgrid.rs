@@ -1,1 +1,4 @@
 //! The API of SendGrid.
+
+pub mod event;
+pub mod signature;

@@ -1,1 +1,3 @@
 //! The API of Amazon SES.
+
+pub mod event;

@@ -57,8 +57,8 @@ pub enum Reaction {
 impl Entry {
     /// Whether its job has no earlier event.
     pub(crate) fn is_first(&self) -> bool {
-        let has_message = |details: &JobDetails| details.message.is_some();
-        self.state == State::Anonymous || self.details.as_ref().is_some_and(has_message)
+        // Only the event `accepted` has no id.
+        self.id.is_empty() || matches!(self.state, State::Anonymous | State::NotQueued)
     }
 
     /// Makes every field storable, and equal to what is read back.
@@ -84,7 +84,8 @@ impl Entry {
         }
         if let Some(message) = &mut details.message {
             let (subject, id) = (&mut message.subject, &mut message.header_message_id);
-            [subject, id, &mut message.from, &mut message.api_key].into_iter().for_each(make_clean);
+            let (from, to) = (&mut message.from, &mut message.original_recipient);
+            [subject, id, from, to, &mut message.api_key].into_iter().for_each(make_clean);
         }
     }
 }

@@ -24,7 +24,8 @@ const BLANK_MAIL: &str = "
     ), events AS (
       UPDATE event SET payload = '' FROM found WHERE (event.job, event.day, event.tenant) = (found.job, found.day, $1)
     )
-    UPDATE mail SET recipient = '', recipient_key = 0, subject = '', from_address = '', header_message_id = '', tags = '{}'
+    UPDATE mail SET recipient = '', recipient_key = 0, subject = '', from_address = '', header_message_id = '', tags = '{}',
+                    original_recipient = ''
     FROM found WHERE (mail.job, mail.day, mail.tenant) = (found.job, found.day, $1)
     RETURNING mail.job";
 const DELETE_CONTENT: &str = "

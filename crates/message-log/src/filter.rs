@@ -23,8 +23,8 @@ pub struct Filter {
     pub source: Option<String>,
     /// The class.
     pub class: Option<Class>,
-    /// Names and values of tags.
-    pub tags: Vec<(String, String)>,
+    /// Names of tags, each with the value that it must have, if that matters.
+    pub tags: Vec<(String, Option<String>)>,
 }
 
 /// A WHERE clause and the parameters of its query. Callers' values are only ever parameters.
@@ -49,6 +49,10 @@ impl Conditions {
             provider => all.add_text("provider = ?", provider),
         }
         for (name, value) in &filter.tags {
+            let Some(value) = value else {
+                all.add_text("tags ->> ?::text IS NOT NULL", Some(name));
+                continue;
+            };
             let tag = all.tag(name);
             all.add_text(&format!("{tag} = ?"), Some(value));
         }

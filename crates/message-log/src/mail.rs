@@ -13,8 +13,8 @@ use crate::{LogError, Outcome, State};
 
 /// The columns, in the order in which [`Mail::read`] and [`copy`] use them.
 pub(crate) const COLUMNS: &str = "job, tenant, day, series, message, accepted_at, send_at, recipient_key, recipient, \
-    class, from_domain, campaign, list, tags, size, from_address, subject, header_message_id, api_key, state, state_rank, \
-    state_at, state_event, bounce_class, hop_rank, provider, source, complained, unsubscribed, opened, clicked, opens, clicks";
+    class, from_domain, campaign, list, tags, size, from_address, subject, header_message_id, api_key, original_recipient, \
+    state, state_rank, state_at, state_event, bounce_class, hop_rank, provider, source, complained, unsubscribed, opened, clicked, opens, clicks";
 
 /// One recipient's copy of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,6 +114,7 @@ fn read_summary(columns: &mut Columns<'_>) -> Result<Option<MessageSummary>, Log
         subject: columns.take()?,
         header_message_id: columns.take()?,
         api_key: columns.take()?,
+        original_recipient: columns.take()?,
     };
     Ok(size.map(|_| summary))
 }
@@ -163,6 +164,7 @@ pub(crate) async fn copy(transaction: &Transaction<'_>, rows: &[Mail]) -> Result
             &message.map_or("", |it| &it.subject),
             &message.map_or("", |it| &it.header_message_id),
             &message.map_or("", |it| &it.api_key),
+            &message.map_or("", |it| &it.original_recipient),
             &outcome.state.as_str(),
             &outcome.state_rank,
             &outcome.state_at,

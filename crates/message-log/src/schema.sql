@@ -24,12 +24,13 @@ CREATE TABLE mail (
   campaign text COLLATE "C" NOT NULL,
   list text NOT NULL,
   tags jsonb NOT NULL,
-  -- NULL until the first event of the job has come, which also has the four columns that follow.
+  -- NULL until an event with the message's summary has come, which also has the five columns that follow.
   size bigint,
   from_address text NOT NULL,
   subject text NOT NULL,
   header_message_id text NOT NULL,
   api_key text NOT NULL,
+  original_recipient text NOT NULL,
   state text NOT NULL,
   -- The event that decided the state: its place among the job's events, its time and its id.
   state_rank integer NOT NULL,
@@ -49,7 +50,7 @@ CREATE TABLE mail (
   bytes integer GENERATED ALWAYS AS (
     500 + 5 * octet_length(tenant) + 2 * octet_length(campaign) + 9 * octet_length(
       recipient || from_domain || list || tags::text || from_address || subject || header_message_id || api_key
-      || state_event || bounce_class || provider || source
+      || original_recipient || state_event || bounce_class || provider || source
     ) / 8
   ) STORED,
   PRIMARY KEY (job, tenant, day)
@@ -70,12 +71,15 @@ CREATE TABLE event (
   day date NOT NULL,
   tenant text COLLATE "C" NOT NULL,
   id text COLLATE "C" NOT NULL,
+  at timestamptz NOT NULL,
   payload bytea NOT NULL,
   bytes integer GENERATED ALWAYS AS (
-    120 + 3 * octet_length(tenant || id) + 9 * octet_length(payload) / 8
+    160 + 4 * octet_length(tenant || id) + 9 * octet_length(payload) / 8
   ) STORED,
   PRIMARY KEY (job, id, tenant, day)
 ) PARTITION BY RANGE (day);
+-- Lists the events of one kind by their time. An id is `attempt:kind`, and may go on.
+CREATE INDEX ON event (tenant, split_part(id, ':', 2), at) WHERE payload <> '';
 
 -- The labels that mail of one day of acceptance is counted under.
 CREATE TABLE series (

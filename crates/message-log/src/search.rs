@@ -208,7 +208,7 @@ impl MessageLog {
 }
 
 impl Search {
-    fn conditions(&self, tenant: &Tenant) -> Conditions {
+    pub(crate) fn conditions(&self, tenant: &Tenant) -> Conditions {
         let mut all = Conditions::of(&self.filter);
         all.add_text("tenant = ?", Some(tenant.as_str()));
         let since = self.since.map(storable);

@@ -44,6 +44,22 @@ pub enum EventKind {
 }
 
 impl EventKind {
+    /// All kinds.
+    pub const ALL: [Self; 12] = [
+        Self::Accepted,
+        Self::Deferred,
+        Self::Delivered,
+        Self::Bounced,
+        Self::Expired,
+        Self::Quarantined,
+        Self::Cancelled,
+        Self::Suppressed,
+        Self::Complained,
+        Self::Unsubscribed,
+        Self::Opened,
+        Self::Clicked,
+    ];
+
     /// Whether this kind ends a queued job. For an event, use [`Event::is_terminal`].
     pub fn is_terminal(self) -> bool {
         match self {
@@ -118,7 +134,7 @@ pub struct Hop {
 }
 
 /// What was submitted, and by whom.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MessageSummary {
     /// The decoded subject. Empty if the tenant keeps subjects out of events.
     pub subject: String,
@@ -130,6 +146,8 @@ pub struct MessageSummary {
     pub size: u64,
     /// The name of the API key. Empty if the client needed none.
     pub api_key: String,
+    /// The recipient as it was submitted. Empty if its [`Address`] is spelled in the same way.
+    pub original_recipient: String,
 }
 
 /// One thing that happened to one job, readable without any other record.
@@ -180,7 +198,7 @@ pub struct Event {
     pub traceparent: String,
     /// The domain in From, if it is known.
     pub from_domain: Option<Domain>,
-    /// The message, in the first event of a job.
+    /// The message, if it is known.
     pub message: Option<Arc<MessageSummary>>,
 }
 
@@ -210,7 +228,7 @@ impl Event {
             sender: job.sender.clone().filter(|_| job.wants_bounce_mail),
             traceparent: job.traceparent.clone(),
             from_domain: Some(job.from_domain.clone()),
-            message: None,
+            message: Some(Arc::clone(&job.summary)),
         }
     }
 

@@ -6,12 +6,15 @@ pub(crate) mod turns;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use jiff::Timestamp;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{Address, Domain, JobId, MessageId, Packing, PoolName, RecipientKey, Tenant};
+use crate::{
+    Address, Domain, JobId, MessageId, MessageSummary, Packing, PoolName, RecipientKey, Tenant,
+};
 
 /// The class of a message. The two classes never share a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -119,6 +122,8 @@ pub struct Job {
     pub expires_at: Timestamp,
     /// The sender's own labels.
     pub labels: Labels,
+    /// The message, as the job's events describe it.
+    pub summary: Arc<MessageSummary>,
     /// The sender's options for delivery status notifications.
     pub dsn: Dsn,
     /// RFC 8689: verified TLS all the way, or not at all.

@@ -187,9 +187,18 @@ impl Admin for AdminService {
         request: Request<ChangeKeyRequest>,
     ) -> Result<Response<v1::ApiKey>, Status> {
         let (caller, creator) = (Caller::of(&request), self.calling_key(&request)?);
-        let ChangeKeyRequest { tenant, name, scopes, networks, expires_at, sha256, revision } =
-            request.into_inner();
-        let wanted = CreateKeyRequest { tenant, name, scopes, networks, expires_at, sha256 };
+        let ChangeKeyRequest {
+            tenant,
+            name,
+            scopes,
+            networks,
+            expires_at,
+            sha256,
+            revision,
+            default_class,
+        } = request.into_inner();
+        let wanted =
+            CreateKeyRequest { tenant, name, scopes, networks, expires_at, sha256, default_class };
         let tenant = caller.one_tenant(&wanted.tenant)?;
         let creator = creator.as_deref();
         let changed = self.tenants.change_key(&tenant, creator, wanted, revision);

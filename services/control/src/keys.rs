@@ -264,6 +264,9 @@ fn read(tenant: &Tenant, request: &CreateKeyRequest, now: Timestamp) -> Result<A
     let expires_at = request.expires_at.as_ref();
     let expires_at =
         expires_at.and_then(|end| violations.check("expires_at", read_expiry(end, now)));
+    if api::class_from_wire(request.default_class).is_none() {
+        violations.add("default_class", "is not a class; use transactional or bulk");
+    }
     let key = || {
         Some(ApiKey {
             tenant: tenant.clone(),
@@ -273,6 +276,7 @@ fn read(tenant: &Tenant, request: &CreateKeyRequest, now: Timestamp) -> Result<A
             networks,
             created_at: Some(now),
             expires_at,
+            default_class: api::named_class(request.default_class),
         })
     };
     let key = key();
@@ -333,6 +337,7 @@ fn show(key: &ApiKey, revision: u64) -> v1::ApiKey {
         expires_at: key.expires_at.map(api::timestamp_to_wire),
         last_used_at: None,
         sha256: hex(&key.digest),
+        default_class: key.default_class.map_or(0, |class| api::class_to_wire(class).into()),
     }
 }
 
@@ -382,9 +387,17 @@ mod tests {
             networks: vec!["192.0.2.0/24".into(), "here".into()],
             expires_at: Some(past),
             sha256: "0".into(),
+            default_class: 7,
         };
         let found = problem(wrong);
-        for named in ["name: ", "scopes[0]: ", "networks[1]: ", "expires_at: ", "sha256: "] {
+        for named in [
+            "name: ",
+            "scopes[0]: ",
+            "networks[1]: ",
+            "expires_at: ",
+            "sha256: ",
+            "default_class: ",
+        ] {
             assert!(found.contains(named), "{named} is missing in {found}");
         }
         let scopes = Vec::new();

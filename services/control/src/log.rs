@@ -1,7 +1,8 @@
-//! The gRPC service `Log`: search and statistics from the message log, and the use of quotas from Redis.
+//! The gRPC service `Log`: search, events and statistics from the message log, and the use of quotas from Redis.
 
 mod answers;
 pub(crate) mod contents;
+mod events;
 mod requests;
 
 use std::time::Duration;
@@ -11,7 +12,8 @@ use access::caller::Caller;
 use access::refusal::violations;
 use api::v1::log_server::Log;
 use api::v1::{
-    GetUsageRequest, SearchRequest, SearchResponse, StatisticsRequest, StatisticsResponse, Usage,
+    GetUsageRequest, ListEventsRequest, ListEventsResponse, SearchRequest, SearchResponse,
+    StatisticsRequest, StatisticsResponse, Usage,
 };
 use message_log::{LogError, MessageLog};
 use model::day_number;
@@ -54,6 +56,22 @@ impl Log for LogService {
         let is_erased =
             |it: &JobDetails| self.erasures.erased_since(&tenant, it.recipient_key, it.accepted_at);
         Ok(Response::new(answers::search(found, page_size, is_erased)))
+    }
+
+    async fn list_events(
+        &self,
+        request: Request<ListEventsRequest>,
+    ) -> Result<Response<ListEventsResponse>, Status> {
+        let tenant = self.tenant(&request, &request.get_ref().tenant)?;
+        let log = self.log.as_ref().ok_or_else(no_database)?;
+        let mut search = events::search(request.into_inner())?;
+        search.mail.since = self.tenants.directory.removal(&tenant).map(|removal| removal.at);
+        let page_size = search.limit;
+        search.limit += 1;
+        let found = log.list_events(&tenant, &search).await.map_err(status)?;
+        let is_erased =
+            |it: &JobDetails| self.erasures.erased_since(&tenant, it.recipient_key, it.accepted_at);
+        Ok(Response::new(events::answer(found, page_size, is_erased)))
     }
 
     async fn statistics(

@@ -325,6 +325,7 @@ pub(crate) mod tests {
             body_size: 0,
             is_tracked: false,
             postponed_for: None,
+            summary: std::sync::Arc::default(),
         }
     }
 

@@ -22,6 +22,7 @@ mod request;
 mod room;
 mod sender;
 mod senders;
+mod signature;
 mod state;
 mod test_requests;
 mod turn;

@@ -165,8 +165,8 @@ impl Reader {
         Ok(())
     }
 
-    /// An earlier event of the job, for the fields that the token lacks: address, campaign, list
-    /// and source. Suppression works without it. Waits up to [`MAX_HISTORY_LAG`] for the delivery
+    /// An earlier event of the job, for the fields that the token lacks: address, subject, campaign,
+    /// list and source. Suppression works without it. Waits up to [`MAX_HISTORY_LAG`] for the delivery
     /// event.
     async fn look_up(
         &self,
@@ -292,7 +292,6 @@ fn event(
         delivered_at: delivery.and_then(|delivery| delivery.occurred_at),
         at_submission: false,
         suspended_by: String::new(),
-        message: None,
         is_dead_address: found.is_dead_address,
         recipient_key: found.token.recipient().to_bytes().to_vec().into(),
         report_id: report.id,

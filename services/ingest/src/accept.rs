@@ -4,6 +4,7 @@ pub(crate) mod agent;
 pub(crate) mod alignment;
 mod bounds;
 pub(crate) mod draft;
+mod dry_run;
 mod failures;
 pub(crate) mod idempotency;
 pub(crate) mod kept_content;
@@ -25,7 +26,7 @@ use std::time::Duration;
 use access::memory::Memory;
 use access::refusal::{Reason, Refusal};
 use api::v1::{SubmitRequest, SubmitResponse, SubmittedRecipient};
-use model::{Clock, Event, KeyName, Tenant, Timestamp};
+use model::{Clock, DirectoryRecord, Event, KeyName, Tenant, Timestamp, api_key_key};
 use prost::Message as _;
 use queue::{Blobs, EventRecorder, Failures, Publisher};
 use redis_state::{Claim, History};
@@ -44,6 +45,7 @@ use self::store::copy_memory::CopyMemory;
 use self::store::lane_chooser::LaneChooser;
 use self::store::published::answers;
 use crate::config::Config;
+use crate::content::envelope::with_envelope;
 use crate::content::options::with_options;
 use crate::metrics::Submission;
 
@@ -79,7 +81,7 @@ pub(crate) struct Acceptor {
     pub(crate) traces: Traces,
     /// `None`: the installation has no address for tracked links.
     pub(crate) links: Option<Links>,
-    pub(crate) directory: records::Directory<model::DirectoryRecord>,
+    pub(crate) directory: records::Directory<DirectoryRecord>,
 }
 
 impl Acceptor {
@@ -94,12 +96,17 @@ impl Acceptor {
         submission: &mut Submission,
     ) -> Result<SubmitResponse, Refusal> {
         self.readiness.check()?;
+        let is_dry_run = request.dry_run;
+        let request = self.complete(tenant, request, &origin, key.as_ref()).await?;
         let (mut draft, earlier) = self.check(tenant, request, &origin).await?;
-        submission.set_class(draft.class);
+        submission.set_checked(draft.class, draft.recipients.len());
         if earlier == EarlierCall::Accepted {
             return Ok(replay(&draft));
         }
         pool::check(&self.directory, &draft)?;
+        if is_dry_run {
+            return self.answer_dry_run(&draft).await;
+        }
         let (warning, charge) = match &origin {
             Origin::Api => (self.check_domains(&draft)?, self.quotas.charge(&draft).await?),
             Origin::Smtp(_) => {
@@ -134,6 +141,7 @@ impl Acceptor {
             recipients: draft.requested.answers(recipients),
             replayed: false,
             warnings: warnings.chain(draft.warnings.clone()).collect(),
+            header_message_id: draft.summary.header_message_id.clone(),
         })
     }
 
@@ -148,6 +156,32 @@ impl Acceptor {
         Ok(warning)
     }
 
+    /// Adds to the request what its header fields and its API key say.
+    async fn complete(
+        &self,
+        tenant: &Tenant,
+        request: SubmitRequest,
+        origin: &Origin,
+        key: Option<&KeyName>,
+    ) -> Result<SubmitRequest, Refusal> {
+        let max_recipients = self.config.max_recipients;
+        let read = move |request| with_envelope(with_options(request)?, max_recipients);
+        let mut request = match origin {
+            Origin::Api => self.compute(tenant, request, read).await?,
+            // An SMTP session has read the options already.
+            Origin::Smtp(_) | Origin::BounceMail => request,
+        };
+        let key = key.filter(|_| request.class == i32::from(api::v1::Class::Unspecified));
+        let record =
+            key.and_then(|name| self.directory.get(&api_key_key(tenant, name))?.value.ok());
+        if let Some(DirectoryRecord::Key(key)) = record.as_deref()
+            && let Some(class) = key.default_class
+        {
+            request.set_class(api::class_to_wire(class));
+        }
+        Ok(request)
+    }
+
     /// Checks the request, and looks for an earlier call with its idempotency key.
     async fn check(
         &self,
@@ -157,11 +191,6 @@ impl Acceptor {
     ) -> Result<(Draft, EarlierCall), Refusal> {
         let now = self.clock.now();
         let today = model::day_number(now);
-        let request = match origin {
-            Origin::Api => self.compute(tenant, request, with_options).await?,
-            // An SMTP session has read the options already.
-            Origin::Smtp(_) | Origin::BounceMail => request,
-        };
         let request = separate_key(request, self.directory.removal(tenant));
         let (draft, repeated) = self.draft(tenant, request, now, today, origin).await?;
         let (Some(repeated), Some(key)) = (repeated, &draft.idempotency) else {
@@ -178,8 +207,8 @@ impl Acceptor {
         }
     }
 
-    /// Checks a request and builds its content. Also returns the request if it has an idempotency
-    /// key.
+    /// Checks a request and builds its content. Also returns the request if it must claim an
+    /// idempotency key.
     async fn draft(
         &self,
         tenant: &Tenant,
@@ -190,7 +219,8 @@ impl Acceptor {
     ) -> Result<(Draft, Option<SubmitRequest>), Refusal> {
         let (own, config, origin) = (tenant.clone(), Arc::clone(&self.config), origin.clone());
         let check = move |request: SubmitRequest| {
-            let keyed = (!request.idempotency_key.is_empty()).then(|| request.clone());
+            let claims_key = !request.idempotency_key.is_empty() && !request.dry_run;
+            let keyed = claims_key.then(|| request.clone());
             let draft = Draft::check(request, &own, &config, now, day, &origin)?;
             Ok((draft, keyed))
         };
@@ -284,6 +314,7 @@ fn replay(draft: &Draft) -> SubmitResponse {
         recipients: draft.requested.answers(recipients.collect()),
         replayed: true,
         warnings: draft.warnings.clone(),
+        header_message_id: draft.summary.header_message_id.clone(),
     }
 }
 

@@ -2,10 +2,12 @@
 
 pub(crate) mod bulk;
 pub(crate) mod compose;
+pub(crate) mod envelope;
 pub(crate) mod options;
 pub(crate) mod raw;
 pub(crate) mod received;
 pub(crate) mod summary;
+pub(crate) mod tags;
 pub(crate) mod tls_required;
 
 use model::Address;

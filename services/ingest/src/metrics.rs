@@ -132,9 +132,10 @@ pub(crate) struct Submission {
 }
 
 impl Submission {
-    /// Notes the class of the checked message, whose header can decide it.
-    pub(crate) fn set_class(&mut self, class: Class) {
+    /// Notes the class and the recipients of the checked message, whose header can decide both.
+    pub(crate) fn set_checked(&mut self, class: Class, recipients: usize) {
         self.class = class.as_str();
+        self.recipients = self.recipients.max(recipients);
     }
 }
 

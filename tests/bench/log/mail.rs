@@ -122,6 +122,7 @@ impl Mail {
                 header_message_id: format!("{id}@shop.example"),
                 size_bytes: 10_240,
                 api_key: "shop".into(),
+                ..MessageSummary::default()
             }),
             ..Event::default()
         })

@@ -47,7 +47,7 @@ async fn submit_with_keys(http: &Http) -> anyhow::Result<BTreeSet<String>> {
 
     let mut messages = vec![message("batch"); BATCH];
     let odd =
-        [json!({ "to": [null] }), json!({ "tags": { "a": 1 } }), json!({ "body": "" }), json!(7)];
+        [json!({ "to": [null] }), json!({ "tags": { "a": [] } }), json!({ "body": "" }), json!(7)];
     messages.splice(1..1, odd);
     let batch = json!({ "messages": messages });
     let batch: Value =

@@ -145,10 +145,7 @@ async fn events_are_complete(
     let stored = eventually("the history is complete", PATIENCE, async || {
         let jobs = cluster.api(0)?.get(message).await.unwrap_or_default().jobs;
         let events: Vec<_> = jobs.into_iter().flat_map(|job| job.events).collect();
-        Ok(Some(events).filter(|events| {
-            events.len() == EVENTS
-                && events.iter().filter(|event| event.message.is_some()).count() == RECIPIENTS.len()
-        }))
+        Ok(Some(events).filter(|events| events.len() == EVENTS))
     })
     .await?;
     for event in &stored {
@@ -158,6 +155,7 @@ async fn events_are_complete(
             (&*event.from_domain, &*event.campaign, &*event.tags["order"]),
             ("acme.example", CAMPAIGN, "17")
         );
+        assert!(event.message.is_some() && event.message == stored[0].message, "{json}");
         if event.kind() == EventKind::Bounced {
             let code = json["reply"]["code"].as_u64();
             assert!(code >= Some(550) && event.detail.is_empty(), "{json}");

@@ -19,6 +19,7 @@ fn output_has_every_field_under_its_proto_name() {
     let expected = json!({
         "tenant": "", "name": "shop", "revision": 1_099_511_627_776_u64, "scopes": ["send", 99], "networks": [],
         "created_at": "2026-01-31T12:00:00Z", "expires_at": null, "last_used_at": null, "sha256": "",
+        "default_class": null,
     });
     assert_eq!(to_json(&key), Ok(expected));
 }
@@ -86,7 +87,7 @@ fn an_error_names_the_field_and_what_is_allowed() {
             json!({ "parts": { "headers": [{ "nam": "X" }] } }),
             r#"messages[1].parts.headers[0]: unknown field "nam"; use one of: name, value"#,
         ),
-        (json!({ "parts": { "headers": {} } }), "messages[1].parts.headers: must be an array"),
+        (json!({ "parts": { "headers": 1 } }), "messages[1].parts.headers: must be an array"),
         (
             json!({ "parts": {}, "raw": "aGk=" }),
             "messages[1].raw: cannot be combined with the parts of a message",

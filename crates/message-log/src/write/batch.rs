@@ -13,7 +13,8 @@ use crate::text::day_of;
 use crate::{Entry, LogError, Mail, Outcome};
 
 /// Rows of the table `event`, as an array for each column.
-type EventColumns<'a> = (Vec<Uuid>, Vec<Date>, Vec<&'a str>, Vec<&'a str>, Vec<&'a [u8]>);
+type EventColumns<'a> =
+    (Vec<Uuid>, Vec<Date>, Vec<&'a str>, Vec<&'a str>, Vec<Timestamp>, Vec<&'a [u8]>);
 
 /// The rows of the jobs that a batch of events is about.
 #[derive(Default)]
@@ -94,13 +95,21 @@ impl Batch {
             let mail = &self.rows[*index];
             let payload = Some(&entry.payload[..]).filter(|_| !mail.is_nameless());
             let (job, tenant) = (job_uuid(entry.job), entry.tenant.as_str());
-            columns.extend([(job, mail.day, tenant, &*entry.id, payload.unwrap_or_default())]);
+            columns.extend([(
+                job,
+                mail.day,
+                tenant,
+                &*entry.id,
+                entry.at,
+                payload.unwrap_or_default(),
+            )]);
         }
-        let insert = "INSERT INTO event (job, day, tenant, id, payload)
-            SELECT * FROM unnest($1::uuid[], $2::date[], $3::text[], $4::text[], $5::bytea[])
+        let insert = "INSERT INTO event (job, day, tenant, id, at, payload)
+            SELECT * FROM unnest($1::uuid[], $2::date[], $3::text[], $4::text[], $5::timestamptz[], $6::bytea[])
             ON CONFLICT DO NOTHING RETURNING job, id";
-        let (jobs, days, tenants, ids, payloads) = &columns;
-        let inserted = transaction.query(insert, &[jobs, days, tenants, ids, payloads]).await?;
+        let (jobs, days, tenants, ids, times, payloads) = &columns;
+        let inserted =
+            transaction.query(insert, &[jobs, days, tenants, ids, times, payloads]).await?;
         let mut new = HashSet::<(Uuid, &str)>::new();
         for row in &inserted {
             new.insert((row.try_get(0)?, row.try_get(1)?));
@@ -127,7 +136,7 @@ fn earliest_day(entry: &Entry) -> Date {
     }
 }
 
-/// Adds what only the first event of a job has, if that came after another one.
+/// Adds what the earlier events of a job have lacked.
 fn complete(mail: &mut Mail, details: &JobDetails) {
     mail.details.send_at = mail.details.send_at.or(details.send_at);
     if mail.details.message.is_none() && !mail.is_nameless() {

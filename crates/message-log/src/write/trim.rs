@@ -44,7 +44,7 @@ pub(super) const DETAILS: Step = Step {
         ended AS (DELETE FROM mail USING found WHERE (mail.job, mail.day, tenant) = (found.job, found.day, $1) AND NOT waits),
         waiting AS (
           UPDATE mail SET recipient = '', recipient_key = 0, subject = '', from_address = '', header_message_id = '',
-                          tags = '{}', from_domain = '', campaign = '', list = '', api_key = ''
+                          tags = '{}', from_domain = '', campaign = '', list = '', api_key = '', original_recipient = ''
           FROM found WHERE (mail.job, mail.day, tenant) = (found.job, found.day, $1) AND waits
         )",
 };

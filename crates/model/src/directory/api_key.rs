@@ -9,8 +9,8 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use jiff::Timestamp;
 
-use crate::Tenant;
 use crate::tenant::{NameError, check_name};
+use crate::{Class, Tenant};
 
 /// A tenant's API key. Only the digest of its secret is kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub struct ApiKey {
     pub created_at: Option<Timestamp>,
     /// When it expires.
     pub expires_at: Option<Timestamp>,
+    /// The class of its messages that name none. `None`: their header fields decide.
+    pub default_class: Option<Class>,
 }
 
 impl ApiKey {
@@ -43,6 +45,7 @@ impl ApiKey {
             networks: Vec::new(),
             created_at: None,
             expires_at: None,
+            default_class: None,
         }
     }
 

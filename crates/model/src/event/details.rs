@@ -23,7 +23,7 @@ pub struct JobDetails {
     pub accepted_at: Timestamp,
     /// When its first attempt is due, if it is scheduled. Only the event `accepted` has it.
     pub send_at: Option<Timestamp>,
-    /// What was submitted. Only the first event of a job has it.
+    /// What was submitted, if it is known.
     pub message: Option<MessageSummary>,
 }
 

@@ -7,6 +7,8 @@ use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
+use crate::Domain;
+
 /// Not the text of an id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an id; ids look like 0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f")]
@@ -93,6 +95,11 @@ impl MessageId {
         let mut bytes = *self.as_bytes();
         bytes[15] ^= 1;
         JobId::from_bytes(bytes)
+    }
+
+    /// The value of the field Message-ID for a message from `domain` that has none of its own.
+    pub fn in_header(&self, domain: &Domain) -> String {
+        format!("<{self}@{domain}>")
     }
 }
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use api::json::to_json;
 use api::v1::watch_request::Start;
-use api::v1::{EventKind, Selection, WatchRequest, WatchResponse};
+use api::v1::{EventKind, ListEventsRequest, Selection, WatchRequest, WatchResponse};
 use clap::Args;
 use jiff::tz::TimeZone;
 use model::escape_line;
@@ -50,6 +50,14 @@ pub struct EventsArgs {
     #[arg(long, value_name = "CURSOR")]
     after: Option<String>,
 
+    /// Read the message log, which reaches back further, and sort the events by their time. It has only those of messages.
+    #[arg(long, requires = "since", conflicts_with_all = ["id", "follow"])]
+    log: bool,
+
+    /// With --log: only events with this tag, as name=value or only a name. Repeat it for more tags.
+    #[arg(long, requires = "log")]
+    tag: Vec<String>,
+
     /// The tenant. Needed with the admin key.
     #[arg(long, default_value = "")]
     tenant: String,
@@ -66,6 +74,9 @@ pub(super) fn kind(text: &str) -> Result<EventKind, String> {
 
 /// Prints events until the last one, or until it is interrupted.
 pub(crate) async fn run(args: &EventsArgs) -> anyhow::Result<ExitCode> {
+    if args.log {
+        return args.common.server.run(async |client| list(client, args).await).await;
+    }
     let start = match (&args.after, args.since) {
         (Some(cursor), _) => Some(Start::AfterCursor(cursor.clone())),
         (None, Some(time)) => Some(Start::Since(api::timestamp_to_wire(time))),
@@ -92,6 +103,32 @@ async fn watch(client: &ApiClient, request: WatchRequest, args: &EventsArgs) -> 
         }
     }
     Ok(())
+}
+
+async fn list(client: &ApiClient, args: &EventsArgs) -> anyhow::Result<()> {
+    let mut request = ListEventsRequest {
+        tenant: args.tenant.clone(),
+        since: args.since.map(api::timestamp_to_wire),
+        until: args.until.map(api::timestamp_to_wire),
+        kinds: args.kind.iter().map(|kind| (*kind).into()).collect(),
+        tags: args.tag.clone(),
+        page_size: 1000,
+        ..ListEventsRequest::default()
+    };
+    let zone = TimeZone::system();
+    loop {
+        let page = client.log().list_events(request.clone()).await?.into_inner();
+        for event in page.events {
+            match print(&WatchResponse { event: Some(event), cursor: String::new() }, args, &zone) {
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
+                printed => printed.context("print an event")?,
+            }
+        }
+        if page.next_page_token.is_empty() {
+            return Ok(());
+        }
+        request.page_token = page.next_page_token;
+    }
 }
 
 fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::io::Result<()> {

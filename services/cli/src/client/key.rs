@@ -48,6 +48,10 @@ struct CreateArgs {
     #[arg(long, value_name = "TIME", value_parser = time_or_duration)]
     expires: Option<Timestamp>,
 
+    /// The class of the key's messages that name none. Default: their header fields decide.
+    #[arg(long, value_enum, value_name = "CLASS")]
+    default_class: Option<crate::client::ClassArg>,
+
     #[command(flatten)]
     owner: OwnerArgs,
 }
@@ -95,6 +99,7 @@ async fn create(args: &CreateArgs) -> anyhow::Result<ExitCode> {
         networks: args.networks.clone(),
         expires_at: args.expires.map(api::timestamp_to_wire),
         sha256: String::new(),
+        default_class: args.default_class.map_or(0, |class| api::v1::Class::from(class).into()),
     };
     let call = async |client: &ApiClient| client.admin().create_key(request).await;
     args.owner.common.run(call, |created, output| show_new(created.into_inner(), output)).await
@@ -146,6 +151,9 @@ fn table(keys: &[ApiKey]) -> Table {
             networks,
         ];
         table.row(cells.map(Cell::new));
+        if let Some(class) = api::named_class(key.default_class) {
+            table.note(Column::Text("DEFAULT CLASS"), &format!("its mail is {class} by default"));
+        }
     }
     table
 }

@@ -89,8 +89,8 @@ struct FilterArgs {
     #[arg(long)]
     campaign: Option<String>,
 
-    /// Only mail with this tag. Repeat it for more tags.
-    #[arg(long, value_name = "NAME=VALUE")]
+    /// Only mail with this tag: name=value, or only a name. Repeat it for more tags.
+    #[arg(long, value_name = "TAG")]
     tag: Vec<String>,
 
     /// Only mail with this domain in From.

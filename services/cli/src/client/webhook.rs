@@ -162,8 +162,9 @@ fn show_new(added: AddWebhookResponse, output: Output) -> anyhow::Result<()> {
         Output::Text if added.secret.is_empty() => print::webhooks(&[webhook], output),
         Output::Text => {
             let (name, url) = (&webhook.name, &webhook.url);
+            let key = verification_key(&webhook.public_key);
             print_stderr(format!(
-                "Webhook {name} posts to {url}.\nIts signing secret is shown only this once:"
+                "Webhook {name} posts to {url}.\n{key}Its signing secret is shown only this once:"
             ));
             // Alone on standard output, for programs.
             print(added.secret)
@@ -173,6 +174,14 @@ fn show_new(added: AddWebhookResponse, output: Output) -> anyhow::Result<()> {
             webhook["secret"] = added.secret.into();
             print(webhook)
         }
+    }
+}
+
+/// A line with the `public_key` of a webhook, if it has one.
+fn verification_key(public_key: &str) -> String {
+    match public_key {
+        "" => String::new(),
+        key => format!("Its verification key is {key}\n"),
     }
 }
 
@@ -225,8 +234,9 @@ async fn rotate(args: &NameArgs) -> anyhow::Result<ExitCode> {
     let call = async |client: &ApiClient| client.webhooks().rotate_secret(request).await;
     let text = |rotated: &RotateWebhookSecretResponse| {
         let until = local_time(rotated.previous_expires_at.as_ref(), "-");
+        let key = verification_key(&rotated.public_key);
         print_stderr(format!(
-            "The previous secret also signs until {until}.\nThe new secret is shown only this once:"
+            "The previous secret also signs until {until}, but not for Mailgun's and SendGrid's signatures.\n{key}The new secret is shown only this once:"
         ));
         print(&rotated.secret)
     };

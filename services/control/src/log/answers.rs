@@ -45,7 +45,7 @@ pub(super) fn statistics(table: Table, dimensions: &[Dimension]) -> v1::Statisti
 }
 
 /// As many `parts` as fit into an answer.
-fn that_fit<T: Message>(parts: impl Iterator<Item = T>) -> Vec<T> {
+pub(super) fn that_fit<T: Message>(parts: impl Iterator<Item = T>) -> Vec<T> {
     let mut bytes = 0;
     let fitting = parts.take_while(|part| {
         bytes += part.encoded_len();
@@ -91,7 +91,7 @@ fn job_state(state: State) -> JobState {
     }
 }
 
-fn coverage(coverage: Coverage) -> v1::LogCoverage {
+pub(super) fn coverage(coverage: Coverage) -> v1::LogCoverage {
     let gaps = coverage.gaps.into_iter().map(|gap| v1::LogGap {
         since: Some(timestamp_to_wire(gap.since)),
         until: Some(timestamp_to_wire(gap.until)),

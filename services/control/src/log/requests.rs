@@ -16,7 +16,7 @@ use model::{Address, Domain, RecipientKey, Timestamp};
 const DEFAULT_PAGE_SIZE: usize = 100;
 const MAX_PAGE_SIZE: usize = 1000;
 const MAX_ROWS: usize = 2000;
-/// The most tags that a message has, and that a tenant's statistics are counted by.
+/// The most tags that a request filters by, and that a tenant's statistics are counted by.
 const MAX_TAGS: usize = 16;
 const MAX_COUNTED_TAGS: usize = 3;
 const UNKNOWN: &str = "is not a known value";
@@ -212,16 +212,15 @@ fn class(number: i32, violations: &mut Violations) -> Option<model::Class> {
     class.filter(|_| number != i32::from(v1::Class::Unspecified))
 }
 
-fn tags(texts: &[String], violations: &mut Violations) -> Vec<(String, String)> {
+fn tags(texts: &[String], violations: &mut Violations) -> Vec<(String, Option<String>)> {
     if texts.len() > MAX_TAGS {
         violations.add("tags", format!("has too many; give at most {MAX_TAGS}"));
     }
-    let tag = |text: &String| {
-        let problem = || format!("{} has no value; write name=value", quoted(text));
-        let (name, value) = violations.check("tags", text.split_once('=').ok_or_else(problem))?;
-        Some((name.to_owned(), value.to_owned()))
+    let tag = |text: &String| match text.split_once('=') {
+        Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+        None => (text.clone(), None),
     };
-    texts.iter().filter_map(tag).collect()
+    texts.iter().map(tag).collect()
 }
 
 fn status(number: i32) -> Option<Status> {
@@ -283,7 +282,7 @@ mod tests {
             until: time(1),
             recipient: "ann".into(),
             statuses: vec![99],
-            tags: vec!["plan".into()],
+            tags: vec!["plan".into(); 17],
             page_token: "2".into(),
             page_size: -1,
             ..SearchRequest::default()

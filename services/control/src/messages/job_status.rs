@@ -49,6 +49,7 @@ fn restore_accepted(events: &mut Vec<v1::Event>) {
         suspended_by: None,
         detail: String::new(),
         hop: None,
+        message: None,
         ..later
     };
     events.insert(index, api::event_to_wire(&accepted));

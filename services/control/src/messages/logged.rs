@@ -97,7 +97,9 @@ impl MessagesService {
 
 /// Whether a first `page` from Redis has all `jobs`, each from its first event on.
 pub(super) fn is_whole(page: &GetResponse, jobs: usize) -> bool {
-    let has_start = |job: &JobStatus| job.events.iter().any(|event| event.message.is_some());
+    // An event `accepted` that was restored from a later one has no summary.
+    let is_start = |event: &Event| api::is_first_of_job(event) && event.message.is_some();
+    let has_start = |job: &JobStatus| job.events.iter().any(is_start);
     let has_all = page.jobs.len() == jobs || !page.next_page_token.is_empty();
     has_all && page.jobs.iter().all(has_start)
 }

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::refusal::violations::{status, unavailable};
+use access::refusal::violations::{invalid, status, unavailable};
 use api::internal::{WebhookCheckpoint, WebhookSecrets};
 use api::v1::{
-    AddWebhookResponse, RotateWebhookSecretResponse, Webhook, WebhookReplay, WebhookSettings,
-    WebhookState,
+    AddWebhookResponse, RotateWebhookSecretResponse, Webhook, WebhookFormat, WebhookReplay,
+    WebhookSettings, WebhookState,
 };
-use api::{StoredWebhook, timestamp_to_wire};
+use api::{StoredWebhook, timestamp_to_wire, webhook_secret};
 use bytes::Bytes;
+use dialects::sendgrid::signature::SigningKey;
 use model::{KeyName, Tenant, Timestamp, WebhookId};
 use prost::Message as _;
 use queue::{Outbox, Queue};
@@ -19,7 +20,7 @@ use routing::Dialable;
 use signing::Sealer;
 use tonic::{Code, Status};
 
-use super::settings::{CheckedSettings, new_key, secret_text};
+use super::settings::{CheckedSettings, new_key};
 use crate::answer::change::{not_changed, unreadable};
 use crate::tenants::Tenants;
 
@@ -101,7 +102,7 @@ impl Endpoints {
         };
         self.switch_on(&mut webhook);
         let key = checked.key.clone().unwrap_or_else(new_key);
-        let secret = checked.key.is_none().then(|| secret_text(&key));
+        let secret = checked.key.is_none().then(|| webhook_secret(&key));
         let headers = checked.apply(&mut webhook.shown);
         self.seal(&mut webhook, &WebhookSecrets { key, headers, ..WebhookSecrets::default() })?;
         Ok(AddWebhookResponse {
@@ -133,10 +134,11 @@ impl Endpoints {
         let mut secrets = self.open(&webhook)?;
         self.replace_key(&mut secrets, new_key());
         self.seal(&mut webhook, &secrets)?;
-        self.store(webhook, Some(revision), "secret rotated").await?;
+        let stored = self.store(webhook, Some(revision), "secret rotated").await?;
         Ok(RotateWebhookSecretResponse {
-            secret: secret_text(&secrets.key),
+            secret: webhook_secret(&secrets.key),
             previous_expires_at: secrets.previous_expires_at,
+            public_key: stored.public_key,
         })
     }
 
@@ -248,7 +250,14 @@ impl Endpoints {
         Ok(webhook.shown)
     }
 
+    /// Puts `secrets` into `webhook`, with the public key that follows from them.
     fn seal(&self, webhook: &mut StoredWebhook, secrets: &WebhookSecrets) -> Result<(), Status> {
+        webhook.shown.public_key.clear();
+        if webhook.shown.format() == WebhookFormat::Sendgrid {
+            let key = SigningKey::of(&secrets.key).and_then(|key| key.public_key());
+            let problem = "no key pair follows from this secret; use another one";
+            webhook.shown.public_key = key.map_err(|_| invalid("settings.secret", problem))?;
+        }
         let sealed = self.sealer()?.seal(&secrets.encode_to_vec(), &webhook.place());
         webhook.sealed_secrets =
             sealed.map_err(|_| Status::internal("the secret could not be encrypted"))?.into();

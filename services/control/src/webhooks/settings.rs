@@ -10,6 +10,7 @@ use axum::http::{HeaderName, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use dialects::event::has_kind;
 use percent_encoding::percent_decode_str;
 use routing::Dialable;
 use url::{Host, Url};
@@ -19,7 +20,9 @@ const MAX_BATCH_SIZE: u32 = 500;
 const MAX_HEADERS: usize = 10;
 /// The maximum bytes of one header field, name and value.
 const MAX_HEADER_BYTES: usize = 2048;
-/// The header fields that Postrider sets, besides those that begin with `content-` or `webhook-`.
+/// The beginnings of names of header fields that Postrider sets.
+const OWN_PREFIXES: [&str; 5] = ["content-", "webhook-", "svix-", "x-amz-sns-", "x-twilio-email-"];
+/// The other header fields that it sets.
 const OWN_HEADERS: [&str; 8] =
     ["connection", "expect", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 const LISTMONK_KINDS: [EventKind; 4] =
@@ -77,11 +80,6 @@ pub(super) fn new_key() -> Bytes {
     Bytes::copy_from_slice(&rand::random::<[u8; 32]>())
 }
 
-/// A key as Standard Webhooks writes it.
-pub(super) fn secret_text(key: &[u8]) -> String {
-    format!("{SECRET_PREFIX}{}", STANDARD.encode(key))
-}
-
 fn key(secret: &str) -> Result<Bytes, &'static str> {
     let key = secret.strip_prefix(SECRET_PREFIX).and_then(|text| STANDARD.decode(text).ok());
     let key = key.filter(|key| (24..=64).contains(&key.len())).map(Bytes::from);
@@ -130,8 +128,7 @@ fn headers(
         {
             "is not a valid header field; use a name such as X-Token, and a value without control characters"
         } else if OWN_HEADERS.contains(&lower.as_str())
-            || lower.starts_with("content-")
-            || lower.starts_with("webhook-")
+            || OWN_PREFIXES.iter().any(|prefix| lower.starts_with(prefix))
         {
             "is set by Postrider; remove it"
         } else if name.len() + value.len() > MAX_HEADER_BYTES {
@@ -148,13 +145,17 @@ fn headers(
 
 /// Checks the kinds, the format and the batch size.
 fn check_events(given: &WebhookSettings, violations: &mut Violations) {
-    let is_listmonk = given.format() == WebhookFormat::Listmonk;
+    use WebhookFormat::{Listmonk, Mailgun, Resend, Sendgrid, Ses};
+    let format = given.format();
     if WebhookFormat::try_from(given.format).is_err() {
-        violations.add("settings.format", "is not a format; use standard, ndjson or listmonk");
+        violations.add(
+            "settings.format",
+            "is not a format; use standard, ndjson, listmonk, resend, mailgun, sendgrid or ses",
+        );
     }
-    if is_listmonk && given.batch_size > 1 {
+    if matches!(format, Listmonk | Resend | Mailgun | Ses) && given.batch_size > 1 {
         violations
-            .add("settings.batch_size", "listmonk takes one event in each request; leave it out");
+            .add("settings.batch_size", "this format has one event in each request; leave it out");
     } else if given.batch_size > MAX_BATCH_SIZE {
         violations.add("settings.batch_size", format!("is too large; give 1 to {MAX_BATCH_SIZE}"));
     }
@@ -162,8 +163,13 @@ fn check_events(given: &WebhookSettings, violations: &mut Violations) {
         let problem = match EventKind::try_from(*number).unwrap_or_default() {
             EventKind::Unspecified => "is not a kind of event; remove it",
             EventKind::WarmUpChanged => "belongs to no tenant, so no webhook gets it; remove it",
-            kind if is_listmonk && !LISTMONK_KINDS.contains(&kind) => {
+            kind if format == Listmonk && !LISTMONK_KINDS.contains(&kind) => {
                 "listmonk takes only bounced, expired, complained and suppressed; remove it"
+            }
+            kind if matches!(format, Resend | Mailgun | Sendgrid | Ses)
+                && !has_kind(format, kind) =>
+            {
+                "has no name in this format; remove it, and get it by a webhook in the format standard"
             }
             _ => continue,
         };
@@ -197,7 +203,13 @@ mod tests {
             ..valid()
         };
         let listmonk = || WebhookSettings { format: WebhookFormat::Listmonk.into(), ..valid() };
+        let resend = || WebhookSettings { format: WebhookFormat::Resend.into(), ..valid() };
         for (given, named) in [
+            (WebhookSettings { batch_size: 2, ..resend() }, "settings.batch_size"),
+            (
+                WebhookSettings { kinds: vec![EventKind::GuardPaused.into()], ..resend() },
+                "settings.kinds[0]",
+            ),
             (settings("ftp://u:hunter2@shop.example"), "settings.url: must be"),
             (header("X-Token", "hunter2\r\nHost: x"), "not a valid header field"),
             (header("Webhook-Id", "hunter2"), "is set by Postrider"),

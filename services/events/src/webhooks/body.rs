@@ -3,6 +3,7 @@
 use api::StoredWebhook;
 use api::v1::{Event, EventKind, SuppressionReason, WebhookFormat};
 use bytes::Bytes;
+use dialects::{mailgun, resend, sendgrid, ses};
 use model::{JobId, Timestamp, WebhookId};
 use serde_json::{Value, json};
 
@@ -11,11 +12,19 @@ use super::time;
 
 /// The content of one HTTP request.
 pub(super) struct Body {
-    /// The value of `webhook-id`.
-    pub(super) id: String,
+    /// The same events always get the same id.
+    pub(super) id: WebhookId,
+    /// For Mailgun, only the event: each attempt wraps it in a new signature.
     pub(super) bytes: Bytes,
     /// The number of its events.
     pub(super) events: usize,
+}
+
+impl Body {
+    /// The value of `webhook-id`. Event ids can contain dots, which the standard forbids.
+    pub(super) fn webhook_id(&self) -> String {
+        format!("msg_{}", self.id)
+    }
 }
 
 /// A body with a new event `webhook.test`.
@@ -26,7 +35,7 @@ pub(super) fn test_request(webhook: &StoredWebhook, now: Timestamp) -> Body {
         occurred_at: Some(api::timestamp_to_wire(now)),
         tenant: webhook.tenant.to_string(),
         webhook: webhook.name.to_string(),
-        // listmonk needs an address. Nobody can have this one (RFC 2606).
+        // Other programs' formats need an address. Nobody can have this one (RFC 2606).
         recipient: "test@postrider.invalid".to_owned(),
         ..Event::default()
     };
@@ -42,26 +51,30 @@ pub(super) fn wants(webhook: &StoredWebhook, event: &Event) -> bool {
 
 /// Whether the format of `webhook` can express `event`.
 pub(super) fn fits_format(webhook: &StoredWebhook, event: &Event) -> bool {
-    webhook.shown.format() != WebhookFormat::Listmonk
-        || listmonk_type(event).is_some() && !event.recipient.is_empty()
+    use WebhookFormat::{Listmonk, Mailgun, Ndjson, Resend, Sendgrid, Ses, Standard, Unspecified};
+    match webhook.shown.format() {
+        Unspecified | Standard | Ndjson => true,
+        Listmonk => listmonk_type(event).is_some() && !event.recipient.is_empty(),
+        format @ (Resend | Mailgun | Sendgrid | Ses) => dialects::event::fits(format, event),
+    }
 }
 
-/// A body with the first of `events`, and as many more as fit into the batch size and `max_bytes`.
+/// A body with the first of `events`, and as many more as fit the format, the batch size and `max_bytes`.
 pub(super) fn build(webhook: &StoredWebhook, events: &[Event], max_bytes: usize) -> Body {
     let (format, batch_size) = (webhook.shown.format(), webhook.shown.batch_size.max(1) as usize);
     let (begin, separator, end) = match format {
         WebhookFormat::Ndjson => ("", "\n", "\n"),
-        _ if batch_size > 1 => ("[", ",", "]"),
+        _ if batch_size > 1 || format == WebhookFormat::Sendgrid => ("[", ",", "]"),
         _ => ("", "", ""),
     };
     let (mut body, mut ids) = (Vec::from(begin), Vec::new());
     for event in events.iter().take(batch_size) {
+        if !ids.is_empty() && !fits_format(webhook, event) {
+            break;
+        }
         let before = body.len();
         body.extend(if ids.is_empty() { "" } else { separator }.bytes());
-        match format {
-            WebhookFormat::Listmonk => body.extend(listmonk_bounce(event).to_string().bytes()),
-            _ => write_envelope(event, &mut body),
-        }
+        write_event(format, event, &mut body);
         if body.len() >= max_bytes && !ids.is_empty() {
             body.truncate(before);
             break;
@@ -69,12 +82,26 @@ pub(super) fn build(webhook: &StoredWebhook, events: &[Event], max_bytes: usize)
         ids.push(event.id.as_bytes());
     }
     body.extend(end.bytes());
-    Body {
-        // The same events always get the same id. Event ids can contain dots, which the standard forbids.
-        id: format!("msg_{}", WebhookId::derived(&ids)),
-        bytes: body.into(),
-        events: ids.len(),
-    }
+    Body { id: WebhookId::derived(&ids), bytes: body.into(), events: ids.len() }
+}
+
+/// Appends an event that [fits](fits_format) the `format`.
+fn write_event(format: WebhookFormat, event: &Event, out: &mut Vec<u8>) {
+    let translated = match format {
+        WebhookFormat::Unspecified | WebhookFormat::Standard | WebhookFormat::Ndjson => {
+            return write_envelope(event, out);
+        }
+        WebhookFormat::Listmonk => Some(listmonk_bounce(event)),
+        WebhookFormat::Resend => resend::event::translate(event),
+        WebhookFormat::Mailgun => mailgun::event::translate(event),
+        WebhookFormat::Sendgrid => sendgrid::event::translate(event),
+        WebhookFormat::Ses => {
+            // It is alone in its body, so this is the id of the body.
+            let id = WebhookId::derived(&[event.id.as_bytes()]);
+            ses::event::notification(event, &id.to_string())
+        }
+    };
+    out.extend(translated.unwrap_or_default().to_string().bytes());
 }
 
 /// listmonk's type of bounce. `None`: the event is no bounce to listmonk.
@@ -115,6 +142,28 @@ fn listmonk_bounce(event: &Event) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_batch_for_sendgrid_is_an_array_that_ends_before_an_erased_event() {
+        let mut shown = api::v1::Webhook { batch_size: 10, ..Default::default() };
+        shown.set_format(WebhookFormat::Sendgrid);
+        let webhook = StoredWebhook {
+            tenant: "acme".parse().unwrap(),
+            name: "shop".parse().unwrap(),
+            id: WebhookId::fresh(),
+            shown,
+            sealed_secrets: Bytes::new(),
+            tenant_removed_at: None,
+        };
+        let events = ["a@x.example", "b@x.example", "", "c@x.example"].map(|recipient| Event {
+            kind: EventKind::Delivered.into(),
+            recipient: recipient.into(),
+            ..Event::default()
+        });
+        let body = build(&webhook, &events, usize::MAX);
+        let items: Vec<Value> = serde_json::from_slice(&body.bytes).unwrap();
+        assert_eq!((body.events, items.len()), (2, 2));
+    }
 
     #[test]
     fn only_mail_that_expired_after_an_attempt_is_a_bounce() {

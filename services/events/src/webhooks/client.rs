@@ -1,4 +1,4 @@
-//! Signs a request as Standard Webhooks specifies, and posts it once.
+//! Posts a request once.
 //!
 //! Never follows a redirect, never uses a proxy, and reads only the beginning of an answer.
 
@@ -9,13 +9,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::StoredWebhook;
 use api::internal::WebhookSecrets;
-use api::v1::{WebhookAttempt, WebhookFormat};
-use aws_lc_rs::hmac;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use api::v1::WebhookAttempt;
 use model::{Clock, Timestamp, without_addresses};
 use prost::Message as _;
-use reqwest::header::{CONTENT_TYPE, LOCATION, RETRY_AFTER};
+use reqwest::header::{LOCATION, RETRY_AFTER};
 use reqwest::{Response, redirect};
 use routing::Dialable;
 use rustls::CertificateError;
@@ -27,7 +24,7 @@ use url::Url;
 
 use super::address_filter::AddressFilter;
 use super::body::Body;
-use super::time;
+use super::signature::sign;
 use crate::Deps;
 use crate::config::WebhooksConfig;
 
@@ -127,7 +124,7 @@ impl Client {
     pub(super) async fn post(&self, webhook: &StoredWebhook, request: &Body) -> Posted {
         let (now, started) = (self.settings.clock.now(), Instant::now());
         let mut attempt = WebhookAttempt {
-            request_id: request.id.clone(),
+            request_id: request.webhook_id(),
             started_at: Some(api::timestamp_to_wire(now)),
             events: request.events as u32,
             ..WebhookAttempt::default()
@@ -168,16 +165,11 @@ impl Client {
         for (name, value) in &secrets.headers {
             post = post.header(name, value);
         }
-        let content_type = match webhook.shown.format() == WebhookFormat::Ndjson {
-            true => "application/x-ndjson",
-            false => "application/json",
-        };
-        let post = post
-            .header(CONTENT_TYPE, content_type)
-            .header("webhook-id", &request.id)
-            .header("webhook-timestamp", now.as_second())
-            .header("webhook-signature", signatures(&secrets, &request.id, now, &request.bytes));
-        Ok(post.body(request.bytes.clone()).send().await?)
+        let signed = sign(webhook.shown.format(), &secrets, request, now)?;
+        for (name, value) in signed.headers {
+            post = post.header(name, value);
+        }
+        Ok(post.body(signed.body).send().await?)
     }
 
     /// The innermost error says most, and does not quote the URL.
@@ -214,20 +206,6 @@ fn tls_remedy(error: &(dyn std::error::Error + 'static)) -> &'static str {
     }
 }
 
-/// The value of `webhook-signature`: one signature for each valid key.
-fn signatures(secrets: &WebhookSecrets, id: &str, now: Timestamp, body: &[u8]) -> String {
-    let sign = |key: &[u8]| {
-        let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
-        mac.update(format!("{id}.{}.", now.as_second()).as_bytes());
-        mac.update(body);
-        format!("v1,{}", STANDARD.encode(mac.sign()))
-    };
-    match time(secrets.previous_expires_at) > Some(now) {
-        true => format!("{} {}", sign(&secrets.key), sign(&secrets.previous_key)),
-        false => sign(&secrets.key),
-    }
-}
-
 /// Reads `Retry-After`: seconds, or a date (RFC 9110 section 10.2.3).
 fn delay(text: &str, now: Timestamp) -> Option<Duration> {
     if let Ok(seconds) = text.parse() {
@@ -255,19 +233,6 @@ fn short_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_previous_key_signs_until_it_expires() {
-        let second = |second| Timestamp::from_second(second).unwrap();
-        let secrets = WebhookSecrets {
-            key: vec![1; 32].into(),
-            previous_key: vec![2; 32].into(),
-            previous_expires_at: Some(api::timestamp_to_wire(second(100))),
-            ..WebhookSecrets::default()
-        };
-        let count = |now| signatures(&secrets, "msg_1", second(now), b"{}").split(' ').count();
-        assert_eq!((count(99), count(100)), (2, 1));
-    }
 
     #[test]
     fn an_untrusted_certificate_has_a_remedy() {

@@ -123,8 +123,15 @@ fn write_audit(entry: &AuditEntry, object: &mut Object<'_>) {
 }
 
 fn write_message(message: &MessageSummary, object: &mut Object<'_>) {
-    let MessageSummary { subject, from, header_message_id, size_bytes, api_key } = message;
-    fields!(object: subject, from, header_message_id, size_bytes, api_key);
+    let MessageSummary {
+        subject,
+        from,
+        header_message_id,
+        size_bytes,
+        api_key,
+        original_recipient,
+    } = message;
+    fields!(object: subject, from, header_message_id, size_bytes, api_key, original_recipient);
 }
 
 fn write_reply(reply: &Reply, object: &mut Object<'_>) {

@@ -50,15 +50,16 @@ impl Open {
 
     /// Hides erased recipients in the next batch. Skips the events that the format cannot express after that.
     fn prepare(&mut self, shared: &Shared, webhook: &StoredWebhook) {
-        let mut room = webhook.shown.batch_size.max(1);
+        let (size, mut taken) = (webhook.shown.batch_size.max(1), 0);
         for event in self.events.iter_mut().skip(self.turn.done) {
             api::hide_erased(event, |tenant, key| shared.erasures.erased_at(tenant, key));
-            // Only a format without batches refuses events, so these are always the first.
             match body::fits_format(webhook, event) {
-                true => room -= 1,
-                false => self.turn.done += 1,
+                true => taken += 1,
+                false if taken == 0 => self.turn.done += 1,
+                // The batch ends here, and the next one skips this event.
+                false => break,
             }
-            if room == 0 {
+            if taken == size {
                 break;
             }
         }

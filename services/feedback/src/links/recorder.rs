@@ -265,6 +265,7 @@ fn about_job(token: &Token, mail: &Mail, known: v1::Event) -> v1::Event {
         list: known.list,
         accepted_at: known.accepted_at,
         from_domain: known.from_domain,
+        message: known.message,
         hop: known.hop.map(|hop| v1::Hop {
             provider: hop.provider,
             source: hop.source,

@@ -49,9 +49,11 @@ impl SubmissionAgent {
         let accepting = async move {
             let _permit = memory;
             default_recipients(&mut request);
-            let mut submission = tally.begin(&request);
+            let (mut submission, is_dry_run) = (tally.begin(&request), request.dry_run);
             let answer = acceptor.accept(&tenant, request, origin, key, &mut submission).await;
-            tally.end(&submission, &tenant, &answer);
+            if !is_dry_run {
+                tally.end(&submission, &tenant, &answer);
+            }
             answer
         };
         let accepting = self.tasks.spawn("accept", telemetry::within(span, accepting));

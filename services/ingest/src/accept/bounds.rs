@@ -9,8 +9,9 @@ use api::v1::submit_request::Content;
 use prost::Message as _;
 
 use crate::config::Config;
+use crate::content::tags::TAGS_LIMIT;
 
-const TAGS_LIMIT: usize = 16;
+const REPLY_TO_LIMIT: usize = 100;
 /// The maximum number of addresses in the To field, and in the Cc field.
 const SHOWN_ADDRESSES_LIMIT: usize = 5000;
 /// The maximum number of custom header fields.
@@ -33,6 +34,7 @@ pub(crate) fn check_bounds(request: &SubmitRequest, config: &Config) -> Result<(
         let (to, cc, few) = (parts.to.len(), parts.cc.len(), "show fewer addresses");
         check("parts.to", to, SHOWN_ADDRESSES_LIMIT, few);
         check("parts.cc", cc, SHOWN_ADDRESSES_LIMIT, few);
+        check("parts.reply_to", parts.reply_to.len(), REPLY_TO_LIMIT, few);
         check("parts.headers", parts.headers.len(), HEADERS_LIMIT, "remove some");
         let attachments = parts.attachments.len();
         let remedy = "put them into one archive";

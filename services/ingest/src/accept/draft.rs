@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use access::refusal::Refusal;
 use access::refusal::violations::{Violations, quoted, read_time};
-use api::TAG_NAME_LIMIT;
 use api::v1::{MessageTracking, SubmitRequest, submit_request::Content};
 use bytes::Bytes;
 use model::{
@@ -25,11 +24,11 @@ use crate::content::bulk::BulkMarks;
 use crate::content::compose::compose;
 use crate::content::raw::{Dated, canonicalise};
 use crate::content::summary::summary;
+use crate::content::tags::{add_header_tags, check_tags};
 use crate::content::tls_required::declines_tls_policies;
 
 /// The maximum length of a campaign or list name, in bytes.
 const LABEL_LIMIT: usize = 128;
-const TAG_VALUE_LIMIT: usize = 256;
 
 /// This sender selects the null reverse-path (RFC 5321 section 4.5.5).
 const NULL_SENDER: &str = "<>";
@@ -47,7 +46,7 @@ pub(crate) struct Draft {
     pub(crate) author: Domain,
     /// The pool that the message names.
     pub(crate) pool: Option<PoolName>,
-    /// What the first event of each job says about the message.
+    /// The message, as the events of its jobs describe it.
     pub(crate) summary: Arc<MessageSummary>,
     /// The valid recipients, without duplicates.
     pub(crate) recipients: Vec<Address>,
@@ -115,8 +114,9 @@ impl Draft {
         let dated = send_at.map_or(Dated::Now(now), Dated::Scheduled);
         let given = (request.content, request.sender.as_str());
         let mut content = content(given, class, id, dated, config, &mut violations);
-        if let Some(content) = &content {
+        if let Some(content) = &mut content {
             BulkMarks::of(&content.bytes).fill_in(request.class, &mut class, &mut labels);
+            content.warnings.extend(add_header_tags(&content.bytes, &mut labels.tags));
         }
         if let (Some(content), Some(received)) = (&mut content, origin.received()) {
             content.bytes.splice(..0, received.field(id, now).into_bytes());
@@ -206,8 +206,17 @@ impl Draft {
             sender: self.sender.clone().filter(|_| self.wants_bounce_mail(recipient)),
             traceparent: String::new(),
             from_domain: Some(self.author.clone()),
-            message: Some(Arc::clone(&self.summary)),
+            message: Some(self.summary_for(recipient)),
         }
+    }
+
+    /// The summary in the job and the events of one recipient.
+    fn summary_for(&self, recipient: &Address) -> Arc<MessageSummary> {
+        let mut summary = Arc::clone(&self.summary);
+        if let Some(original) = self.requested.original(recipient) {
+            original.clone_into(&mut Arc::make_mut(&mut summary).original_recipient);
+        }
+        summary
     }
 
     /// Whether the sender gets bounce mail if the job for `recipient` fails.
@@ -234,6 +243,7 @@ impl Draft {
             send_at: self.send_at,
             expires_at: self.expires_at,
             labels: self.labels.clone(),
+            summary: self.summary_for(recipient),
             dsn: model::Dsn::default(),
             require_tls: self.require_tls,
             tls_optional: self.tls_optional,
@@ -289,20 +299,8 @@ fn labels(
     list: String,
     violations: &mut Violations,
 ) -> Labels {
-    for (name, value) in &tags {
-        let control = name.chars().chain(value.chars()).any(char::is_control);
-        if control
-            || name.is_empty()
-            || name.len() > TAG_NAME_LIMIT
-            || value.len() > TAG_VALUE_LIMIT
-        {
-            let limits = format!(
-                "names have 1 to {TAG_NAME_LIMIT} bytes and values at most {TAG_VALUE_LIMIT}, \
-                 without control characters"
-            );
-            violations.add(format!("tags[{name:.64}]"), limits);
-        }
-    }
+    let tags = BTreeMap::from_iter(tags);
+    check_tags("tags", &tags, violations);
     for (field, value) in [("campaign", &campaign), ("list", &list)] {
         if value.len() > LABEL_LIMIT || value.chars().any(char::is_control) {
             violations.add(
@@ -311,7 +309,7 @@ fn labels(
             );
         }
     }
-    Labels { tags: BTreeMap::from_iter(tags), campaign, list }
+    Labels { tags, campaign, list }
 }
 
 fn lifetime(seconds: u32, config: &Config, violations: &mut Violations) -> Duration {

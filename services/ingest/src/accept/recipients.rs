@@ -8,7 +8,7 @@ use access::refusal::violations::{Violations, quoted};
 use access::refusal::{Reason, Refusal};
 use api::v1::submit_request::Content;
 use api::v1::{MessageParts, SubmitRequest, SubmittedRecipient};
-use model::{Address, AddressError};
+use model::{Address, AddressError, mailboxes};
 
 use crate::content::compose::{named_recipient, to_field};
 
@@ -24,6 +24,8 @@ pub(crate) struct RequestedRecipients {
     all: Vec<RequestedRecipient>,
     /// The To field of each recipient with a display name.
     to_fields: HashMap<Address, String>,
+    /// The addresses that the request spells differently, as it does.
+    originals: HashMap<Address, String>,
 }
 
 #[derive(Debug)]
@@ -51,6 +53,11 @@ impl RequestedRecipients {
         self.all.iter().map(answer).collect()
     }
 
+    /// The address as the request has it, if that differs: applications look their readers up by it.
+    pub(crate) fn original(&self, recipient: &Address) -> Option<&str> {
+        self.originals.get(recipient).map(String::as_str)
+    }
+
     /// The To field of a recipient's own copy.
     pub(crate) fn to_field(&self, recipient: &Address) -> String {
         let named = self.to_fields.get(recipient).cloned();
@@ -68,16 +75,16 @@ pub(crate) fn default_recipients(request: &mut SubmitRequest) {
     }
 }
 
-/// Parses `texts` and removes duplicates. Adds violations only if no address is valid. Only a message with `parts`
-/// can have display names.
+/// Parses `texts` and removes duplicates. Adds violations only if no address is valid.
 pub(crate) fn recipients(
     texts: &[String],
     parts: Option<&MessageParts>,
     violations: &mut Violations,
 ) -> (Vec<Address>, RequestedRecipients) {
     if texts.is_empty() {
-        let place = parts.map_or("", |_| ", here or in to, cc or bcc");
-        violations.add("recipients", format!("is empty; give at least one address{place}"));
+        let place = parts.map_or("the message's To, Cc or Bcc", |_| "to, cc or bcc");
+        violations
+            .add("recipients", format!("is empty; give at least one address, here or in {place}"));
     }
     if parts.is_some_and(|parts| !parts.bcc.is_empty()) {
         let problem = "cannot be combined with recipients; add its addresses to recipients";
@@ -89,7 +96,7 @@ pub(crate) fn recipients(
     let parse = |(index, text)| {
         let text: &String = text;
         Address::accept(text).or_else(|problem| {
-            let may_have_name = is_shown(index, text) || (parts.is_some() && text.contains('<'));
+            let may_have_name = is_shown(index, text) || text.contains('<');
             let named = may_have_name.then(|| named_recipient(text));
             let (address, field) = named.flatten().ok_or(problem)?;
             to_fields.entry(address.clone()).or_insert(field);
@@ -99,12 +106,13 @@ pub(crate) fn recipients(
     let read: Vec<Result<Address, AddressError>> = texts.iter().enumerate().map(parse).collect();
     let has_addresses = read.iter().any(Result::is_ok);
     let mut addresses = Vec::with_capacity(texts.len());
-    let mut known = HashMap::with_capacity(texts.len());
+    let (mut known, mut originals) = (HashMap::with_capacity(texts.len()), HashMap::new());
     let (mut requested, mut detail_bytes) = (Vec::with_capacity(texts.len()), 0);
     for (index, (text, read)) in texts.iter().zip(read).enumerate() {
         requested.push(match read {
             Ok(address) => {
                 let at = known.entry(address).or_insert_with_key(|address| {
+                    originals.extend(original(text, address).map(|it| (address.clone(), it)));
                     addresses.push(address.clone());
                     addresses.len() - 1
                 });
@@ -123,7 +131,17 @@ pub(crate) fn recipients(
         });
     }
     let all = requested;
-    (addresses, RequestedRecipients { all, to_fields })
+    (addresses, RequestedRecipients { all, to_fields, originals })
+}
+
+/// The address in `text`, if it is not spelled like `address`, which was read from it.
+fn original(text: &str, address: &Address) -> Option<String> {
+    let usual = address.to_string();
+    if text == usual {
+        return None;
+    }
+    let given = mailboxes(text).pop()?.address;
+    (given != usual && given.len() <= MAX_ECHOED_CHARS).then_some(given)
 }
 
 fn refused(text: &str, problem: &AddressError, detail_bytes: &mut usize) -> SubmittedRecipient {
@@ -171,6 +189,14 @@ mod tests {
         let error = answers[1].error.as_ref().unwrap();
         assert_eq!(error.detail, "has no '@'; write local-part@domain");
         assert_eq!(error.code, Code::InvalidArgument as i32);
+    }
+
+    #[test]
+    fn an_address_that_is_spelled_differently_is_remembered() {
+        let (addresses, requested) =
+            read(&["Ann <ann@X.example>", "Bob <bob@x.example>", "eve@bücher.example"]).unwrap();
+        let originals = Vec::from_iter(addresses.iter().map(|address| requested.original(address)));
+        assert_eq!(originals, [Some("ann@X.example"), None, Some("eve@bücher.example")]);
     }
 
     #[test]

@@ -112,7 +112,6 @@ impl Acceptor {
         }
         let accepted = Event {
             next_attempt_at: job.send_at,
-            message: Some(Arc::clone(&draft.summary)),
             ..Event::of(job, EventKind::Accepted, 0, job.accepted_at)
         };
         // The job is durable even if its event is lost.

@@ -13,14 +13,14 @@ use api::v1::MessageParts;
 use lettre::message::header::HeaderName;
 use model::{Address, MessageId, Timestamp};
 
-use self::addresses::{address_field, all_named, named};
+use self::addresses::{address_field, all_listed, all_named, named};
 use self::body::content;
 pub(crate) use self::encoded_words::decoded;
 use self::files::Shown;
 pub(crate) use self::names::{QUOTED_LIMIT, phrase, unquoted};
 use self::own_fields::{own_fields, text_field};
 use super::CheckedContent;
-use super::raw::{check_lines, date_field, into_crlf, message_id_field};
+use super::raw::{check_lines, date_field, fields, into_crlf, is, message_id_field};
 
 /// The maximum bytes of a name, subject or other value. Postfix truncates a field at 100 KiB, and
 /// encoding can double the length.
@@ -41,10 +41,7 @@ pub(crate) fn compose(
     let from = named("parts.from", &parts.from, violations);
     let to = all_named("parts.to", &parts.to, violations);
     let cc = all_named("parts.cc", &parts.cc, violations);
-    let reply_to = match parts.reply_to.as_str() {
-        "" => None,
-        text => named("parts.reply_to", text, violations),
-    };
+    let reply_to = all_listed("parts.reply_to", &parts.reply_to, violations);
     let subject = readable("parts.subject", &parts.subject, violations);
     let own_fields = own_fields(&parts.headers, violations);
     let shown = Shown::by(parts);
@@ -52,11 +49,12 @@ pub(crate) fn compose(
     let (from, subject, content) = (from?, subject?, content?);
 
     let address = from.address.clone();
+    let has_id = fields(own_fields.as_bytes()).any(|field| is(field, "Message-ID"));
     let header = [
         date_field(date),
-        message_id_field(id, address.domain()),
+        if has_id { String::new() } else { message_id_field(id, address.domain()) },
         address_field("From", &[from]),
-        address_field("Reply-To", reply_to.as_slice()),
+        address_field("Reply-To", &reply_to),
         text_field(SUBJECT, subject),
         address_field("To", &to),
         address_field("Cc", &cc),
@@ -67,12 +65,12 @@ pub(crate) fn compose(
     bytes.extend(content.formatted());
     let bytes = into_crlf(bytes);
     violations.check("parts", check_lines(&bytes))?;
-    Some(CheckedContent {
-        bytes,
-        from: address,
-        needs_to: to.is_empty(),
-        warnings: shown.warnings(&parts.attachments),
-    })
+    let mut warnings = shown.warnings(&parts.attachments);
+    if parts.text.is_empty() && parts.html.is_empty() && parts.attachments.is_empty() {
+        warnings
+            .push("text: is empty, and so is html; the reader sees only the subject".to_owned());
+    }
+    Some(CheckedContent { bytes, from: address, needs_to: to.is_empty(), warnings })
 }
 
 /// The To field of one recipient's own copy.

@@ -126,10 +126,7 @@ fn set<T: Default + PartialEq>(option: &mut T, value: T) -> Result<(), String> {
 
 fn read_tags(text: &str, request: &mut SubmitRequest) -> Result<(), String> {
     for tag in text.split(',').map(str::trim).filter(|tag| !tag.is_empty()) {
-        let Some((name, value)) = tag.split_once('=') else {
-            let tag = quoted(tag);
-            return Err(format!("{tag} has no value; write name=value, other=value"));
-        };
+        let (name, value) = tag.split_once('=').unwrap_or((tag, ""));
         let (name, value) = (name.trim(), value.trim());
         let after_semicolon = value.split_once(';');
         if after_semicolon.is_some_and(|(_, rest)| rest.contains('=')) {
@@ -189,14 +186,14 @@ mod tests {
     #[test]
     fn option_fields_are_read() {
         let request = options(
-            "From: a@example.com\r\nX-Postrider-Class: Bulk\r\nx-postrider-tags: order=4711,\r\n\tshop = north\r\n\
+            "From: a@example.com\r\nX-Postrider-Class: Bulk\r\nx-postrider-tags: order=4711,\r\n\tshop = north, welcome\r\n\
              X-Postrider-Campaign: =?utf-8?q?Fr=C3=BChling?=\r\nX-Postrider-Idempotency-Key: receipt/4711\r\nX-Postrider-List: news\n\
              X-Postrider-Send-At: Thu, 24 Dec 2026 19:00:00 +0100\r\nX-Postrider-Pool: ads\r\nX-Postrider-Track: none\r\n",
             &SubmitRequest::default(),
         );
         let expected = SubmitRequest {
             class: Class::Bulk.into(),
-            tags: [("order", "4711"), ("shop", "north")]
+            tags: [("order", "4711"), ("shop", "north"), ("welcome", "")]
                 .map(|(name, value)| (name.into(), value.into()))
                 .into(),
             campaign: "Frühling".into(),
@@ -238,7 +235,6 @@ mod tests {
         for (field, expected) in [
             ("Class: urgent", "write transactional or bulk"),
             ("Track: yes", "write none, or any of opens"),
-            ("Tags: a=1, b", "\"b\" has no value; write name=value"),
             ("Send-At: tomorrow", "write 2026-12-24T18:00:00Z"),
             ("Tag: a=1", "X-Postrider-Tag: is not known"),
             ("Tags: a=1; b=2", "separate them by commas"),

@@ -230,7 +230,7 @@ pub(crate) fn is_blank(value: &[u8]) -> bool {
 }
 
 /// Whether `value` is like `<something>`. RFC 5322 also requires an `@`, but many programs omit it.
-fn is_message_id(value: &[u8]) -> bool {
+pub(crate) fn is_message_id(value: &[u8]) -> bool {
     let id = value.trim_ascii().strip_prefix(b"<");
     let id = id.and_then(|id| id.split(|byte| *byte == b'>').next());
     let is_id = |id: &[u8]| {
@@ -299,7 +299,7 @@ fn is_header_line(line: &[u8], index: usize) -> bool {
 
 /// A Message-ID field for the message `id` from `domain`.
 pub(crate) fn message_id_field(id: MessageId, domain: &Domain) -> String {
-    format!("Message-ID: <{id}@{domain}>\r\n")
+    format!("Message-ID: {}\r\n", id.in_header(domain))
 }
 
 /// A Date field for `time`, in UTC.

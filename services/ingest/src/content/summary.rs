@@ -1,4 +1,4 @@
-//! Reads what the first event of a job says about its message.
+//! Reads what the events of a job say about its message.
 
 use model::MessageSummary;
 
@@ -6,7 +6,7 @@ use super::CheckedContent;
 use super::compose::decoded;
 use super::raw::{end_of_header, fields, is, value};
 
-/// The maximum bytes of a subject or a Message-ID. Each recipient's event has a copy.
+/// The maximum bytes of a subject or a Message-ID. Each job and each event has a copy.
 const MAX_TEXT_BYTES: usize = 256;
 /// Enough of a field for [`MAX_TEXT_BYTES`] of text in any encoding.
 const MAX_FIELD_BYTES: usize = 4096;
@@ -24,7 +24,7 @@ pub(crate) fn summary(content: &CheckedContent) -> MessageSummary {
         from: content.from.to_string(),
         header_message_id: short_line(&unfolded("Message-ID")),
         size: content.bytes.len() as u64,
-        api_key: String::new(),
+        ..MessageSummary::default()
     }
 }
 

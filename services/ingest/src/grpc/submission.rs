@@ -26,6 +26,7 @@ pub(crate) use self::unreadable::Unreadable;
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::origin::Origin;
 use crate::accept::recipients::default_recipients;
+use crate::content::envelope::address_lists;
 
 /// The maximum number of messages in progress for one batch or stream.
 const MAX_IN_PROGRESS: usize = 256;
@@ -34,9 +35,9 @@ pub(crate) const BATCH_LIMIT: usize = 500;
 /// The largest answer that gRPC clients read by default, in bytes.
 const ANSWER_LIMIT: usize = 4 << 20;
 /// The estimated size of an answer: for each recipient, without its address, and for each message,
-/// with a possible error text.
+/// with its Message-ID and a possible error text.
 const ANSWER_BYTES_PER_RECIPIENT: usize = 48;
-const ANSWER_BYTES_PER_MESSAGE: usize = 1100;
+const ANSWER_BYTES_PER_MESSAGE: usize = 1400;
 
 /// The service `postrider.v1.Submission`.
 pub(crate) struct SubmissionService {
@@ -180,7 +181,10 @@ fn check_batch(messages: &[SubmitRequest]) -> Result<(), Refusal> {
     }
     let recipients = messages.iter().flat_map(|message| &message.recipients);
     let sizes = recipients.map(|recipient| recipient.len() + ANSWER_BYTES_PER_RECIPIENT);
-    if sizes.sum::<usize>() + count * ANSWER_BYTES_PER_MESSAGE > ANSWER_LIMIT {
+    let lists = messages.iter().flat_map(address_lists);
+    let listed =
+        lists.map(|list| list.len() + list.matches('@').count() * ANSWER_BYTES_PER_RECIPIENT);
+    if sizes.chain(listed).sum::<usize>() + count * ANSWER_BYTES_PER_MESSAGE > ANSWER_LIMIT {
         let problem = "have too many recipients together, so the answer would be larger than the 4 MiB that clients \
              read; split the batch";
         violations.add("messages", problem);
@@ -229,6 +233,7 @@ mod tests {
                 recipients: request.recipients.iter().map(recipient).collect(),
                 replayed: true,
                 warnings: vec!["x".repeat(300)],
+                header_message_id: "x".repeat(256),
             })),
         }
     }
@@ -242,7 +247,7 @@ mod tests {
             };
             vec![message; BATCH_LIMIT]
         };
-        for (recipients, is_accepted) in [(1, true), (120, true), (130, false), (1000, false)] {
+        for (recipients, is_accepted) in [(1, true), (115, true), (130, false), (1000, false)] {
             let messages = batch(recipients);
             let results = messages.iter().map(answer).collect();
             let length = SubmitBatchResponse { results }.encoded_len();

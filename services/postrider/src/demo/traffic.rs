@@ -83,7 +83,7 @@ fn receipt(number: usize, recipient: String) -> SubmitRequest {
         recipient,
         MessageParts {
             from: "Acme Shop <orders@shop.acme.example>".into(),
-            reply_to: "help@shop.acme.example".into(),
+            reply_to: vec!["help@shop.acme.example".into()],
             subject: format!("Your receipt for order {number}"),
             text: format!("Thank you for your order {number}.\n\nTotal: {amount}\n"),
             html: format!("<h1>Thank you</h1><p>Order {number}, total <b>{amount}</b>.</p>"),

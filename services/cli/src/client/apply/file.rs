@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow, ensure};
-use api::v1::CreateKeyRequest;
+use anyhow::{Context as _, anyhow, bail, ensure};
+use api::v1::{Class, CreateKeyRequest};
 use model::{Domain, KeyName, Scope, Tenant, parse_network};
 use serde::Deserialize;
 
@@ -60,6 +60,7 @@ struct RawKey {
     expires: Option<toml::Value>,
     /// The hash of an existing secret. If missing, a secret is created and printed once.
     sha256: Option<String>,
+    default_class: Option<String>,
 }
 
 fn default_scopes() -> Vec<String> {
@@ -188,7 +189,16 @@ fn key(tenant: &Tenant, raw: &RawKey) -> anyhow::Result<CreateKeyRequest> {
         sha256.is_empty() || is_digest,
         "sha256: must have 64 hexadecimal digits, as sha256sum prints them"
     );
+    let default_class = match raw.default_class.as_deref() {
+        None => Class::Unspecified,
+        Some("transactional") => Class::Transactional,
+        Some("bulk") => Class::Bulk,
+        Some(other) => {
+            bail!("default_class: {other:?} is not a class; write transactional or bulk")
+        }
+    };
     Ok(CreateKeyRequest {
+        default_class: default_class.into(),
         tenant: tenant.to_string(),
         name: raw.name.clone(),
         scopes: scopes.into_iter().map(|scope| api::key_scope_to_wire(scope).into()).collect(),

@@ -75,14 +75,24 @@ impl Kind for CreateKeyRequest {
         let Some(own) = known else {
             return Some(key_step(Sign::Add, &self.tenant, &self.name, self.clone()));
         };
-        let Self { tenant, name, scopes, networks, expires_at, sha256 } = self.clone();
+        let Self { tenant, name, scopes, networks, expires_at, sha256, default_class } =
+            self.clone();
         let is_same = own.scopes == scopes
             && own.networks == networks
             && own.expires_at == expires_at
+            && own.default_class == default_class
             && (sha256.is_empty() || own.sha256 == sha256);
         let revision = own.revision;
-        let request =
-            ChangeKeyRequest { tenant, name, scopes, networks, expires_at, sha256, revision };
+        let request = ChangeKeyRequest {
+            tenant,
+            name,
+            scopes,
+            networks,
+            expires_at,
+            sha256,
+            revision,
+            default_class,
+        };
         (!is_same).then(|| key_step(Sign::Change, &own.tenant, &own.name, request))
     }
 

@@ -22,8 +22,8 @@ pub struct SendArgs {
     #[arg(long, required_unless_present = "raw")]
     from: Option<String>,
 
-    /// Recipient. Repeat it for more. Recipients do not see each other.
-    #[arg(long, required = true, value_name = "ADDRESS")]
+    /// Recipient. Repeat it for more. Recipients do not see each other. Default with --raw: its To, Cc and Bcc.
+    #[arg(long, required_unless_present = "raw", value_name = "ADDRESS")]
     to: Vec<String>,
 
     /// Subject.
@@ -46,9 +46,9 @@ pub struct SendArgs {
     #[arg(long, value_name = "FIELD", conflicts_with = "raw")]
     header: Vec<String>,
 
-    /// Address for replies (Reply-To).
+    /// Address for replies (Reply-To). Repeat it for more.
     #[arg(long, value_name = "ADDRESS", conflicts_with = "raw")]
-    reply_to: Option<String>,
+    reply_to: Vec<String>,
 
     /// Complete message (RFC 5322), from a file or a pipe; "-" is standard input.
     #[arg(long, value_name = "FILE")]
@@ -58,12 +58,12 @@ pub struct SendArgs {
     #[arg(long, value_name = "ADDRESS")]
     sender: Option<String>,
 
-    /// Transactional mail goes before bulk mail. Default: bulk if a header field says so (Precedence: bulk, List-Id,
-    /// List-Unsubscribe-Post), otherwise transactional.
+    /// Transactional mail goes before bulk mail. Default: the class of the API key. Without one, bulk if a header field
+    /// says so (Precedence: bulk, List-Id, List-Unsubscribe-Post), otherwise transactional.
     #[arg(long, value_enum)]
     class: Option<ClassArg>,
 
-    /// Tag that every event of the message will have, name=value. Repeat it for more tags.
+    /// Tag that every event of the message will have: name=value, or only a name. Repeat it for more tags.
     #[arg(long, value_name = "TAG")]
     tag: Vec<String>,
 
@@ -96,6 +96,10 @@ pub struct SendArgs {
     #[arg(long)]
     require_tls: bool,
 
+    /// Check the message and its recipients, but send nothing.
+    #[arg(long)]
+    dry_run: bool,
+
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -104,7 +108,14 @@ pub struct SendArgs {
 pub(crate) async fn run(args: &SendArgs) -> anyhow::Result<ExitCode> {
     let request = request(args).map_err(refused)?;
     let call = async |client: &ApiClient| client.submission().submit(request).await;
-    args.common.run(call, |response, output| Ok(show(response.get_ref(), output))).await
+    let show = |response: tonic::Response<SubmitResponse>, output| {
+        let exit_code = show(response.get_ref(), output);
+        if args.dry_run {
+            print_stderr("This was a dry run: nothing is sent.");
+        }
+        Ok(exit_code)
+    };
+    args.common.run(call, show).await
 }
 
 fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
@@ -118,9 +129,8 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         None => Content::Parts(parts(args)?),
     };
     let tag = |text: &String| {
-        let (name, value) =
-            text.split_once('=').with_context(|| format!("--tag {text:?} is not name=value"))?;
-        Ok((name.to_owned(), value.to_owned()))
+        let (name, value) = text.split_once('=').unwrap_or((text, ""));
+        (name.to_owned(), value.to_owned())
     };
     Ok(SubmitRequest {
         class: class.into(),
@@ -128,13 +138,14 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         recipients: args.to.clone(),
         content: Some(content),
         lifetime_seconds: 0,
-        tags: args.tag.iter().map(tag).collect::<anyhow::Result<_>>()?,
+        tags: args.tag.iter().map(tag).collect(),
         campaign: args.campaign.clone().unwrap_or_default(),
         list: args.list.clone().unwrap_or_default(),
         pool: args.pool.clone().unwrap_or_default(),
         idempotency_key: args.idempotency_key.clone().unwrap_or_default(),
         send_at: send_at(args)?.map(api::timestamp_to_wire),
         require_tls: args.require_tls,
+        dry_run: args.dry_run,
         tracking: args.track,
     })
 }
@@ -165,7 +176,7 @@ fn parts(args: &SendArgs) -> anyhow::Result<MessageParts> {
     };
     Ok(MessageParts {
         from: args.from.clone().unwrap_or_default(),
-        reply_to: args.reply_to.clone().unwrap_or_default(),
+        reply_to: args.reply_to.clone(),
         subject: args.subject.clone(),
         text: args.text.clone().unwrap_or_default(),
         html: args.html.clone().unwrap_or_default(),

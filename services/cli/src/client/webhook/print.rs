@@ -38,6 +38,9 @@ pub(super) fn webhooks(webhooks: &[Webhook], output: Output) -> anyhow::Result<(
     }
     let mut page = Page::new();
     page.table(&table);
+    for webhook in webhooks.iter().filter(|webhook| !webhook.public_key.is_empty()) {
+        page.text(&format!("The verification key of {} is {}", webhook.name, webhook.public_key));
+    }
     for remark in webhooks.iter().flat_map(remarks) {
         page.toned(Tone::Warning, &remark);
     }
@@ -52,7 +55,10 @@ fn kinds(webhook: &Webhook) -> String {
     let kinds = webhook.kinds().map(|kind| short(kind.as_str_name(), "EVENT_KIND_"));
     match (webhook.kinds.is_empty(), webhook.format()) {
         (true, WebhookFormat::Listmonk) => "bounced expired complained suppressed".to_owned(),
-        (true, _) => "all except deferred, audit".to_owned(),
+        (true, WebhookFormat::Unspecified | WebhookFormat::Standard | WebhookFormat::Ndjson) => {
+            "all except deferred, audit".to_owned()
+        }
+        (true, _) => "all of its format except deferred".to_owned(),
         (false, _) => kinds.collect::<Vec<_>>().join(" "),
     }
 }

@@ -53,6 +53,14 @@ enum Format {
     Ndjson,
     /// Bounces and complaints for listmonk.
     Listmonk,
+    /// As Resend posts events.
+    Resend,
+    /// As Mailgun posts events. The secret is the signing key.
+    Mailgun,
+    /// As SendGrid posts events. `webhook list` shows the verification key.
+    Sendgrid,
+    /// As Amazon SNS posts the events of SES, but without Amazon's signature.
+    Ses,
 }
 
 impl Settings {
@@ -80,6 +88,10 @@ impl Settings {
             Format::Standard => WebhookFormat::Standard,
             Format::Ndjson => WebhookFormat::Ndjson,
             Format::Listmonk => WebhookFormat::Listmonk,
+            Format::Resend => WebhookFormat::Resend,
+            Format::Mailgun => WebhookFormat::Mailgun,
+            Format::Sendgrid => WebhookFormat::Sendgrid,
+            Format::Ses => WebhookFormat::Ses,
         };
         Ok(WebhookSettings {
             url: self.url.clone(),

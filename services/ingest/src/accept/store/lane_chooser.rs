@@ -174,6 +174,7 @@ mod tests {
             body_size: 0,
             is_tracked: false,
             postponed_for: None,
+            summary: std::sync::Arc::default(),
             packing: Packing::Plain,
             body: Body::Inline(Bytes::new()),
         }

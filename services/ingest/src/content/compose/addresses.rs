@@ -56,6 +56,38 @@ pub(super) fn all_named(field: &str, texts: &[String], violations: &mut Violatio
         .collect()
 }
 
+/// Like [`all_named`], but an entry can be empty, or have several addresses.
+pub(super) fn all_listed(field: &str, texts: &[String], violations: &mut Violations) -> Vec<Named> {
+    let mut all = Vec::new();
+    for (index, text) in texts.iter().enumerate() {
+        let field = format!("{field}[{index}]");
+        if check_length(&field, text, violations) {
+            all.extend(split(text).filter_map(|one| named(&field, one, violations)));
+        }
+    }
+    all
+}
+
+/// Splits `text` at each comma that follows an address. Any other comma belongs to a name: "Lee, Ann <ann@example.com>".
+fn split(text: &str) -> impl Iterator<Item = &str> {
+    let (mut is_quoted, mut is_escaped, mut comments, mut has_address) = (false, false, 0, false);
+    let pieces = text.split(move |c| {
+        match c {
+            _ if is_escaped => is_escaped = false,
+            '\\' => is_escaped = true,
+            '"' if comments == 0 => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            '(' => comments += 1,
+            ')' if comments > 0 => comments -= 1,
+            '@' if comments == 0 => has_address = true,
+            ',' if comments == 0 => return std::mem::take(&mut has_address),
+            _ => {}
+        }
+        false
+    });
+    pieces.map(str::trim).filter(|piece| !piece.is_empty())
+}
+
 /// Formats a field with one address per line. Empty if there are no addresses.
 pub(super) fn address_field(name: &str, all: &[Named]) -> String {
     if all.is_empty() {

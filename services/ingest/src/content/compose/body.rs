@@ -7,7 +7,7 @@ use lettre::message::header::{
 };
 use lettre::message::{Body, MultiPart, MultiPartBuilder, SinglePart};
 
-use super::files::{Shown, content_id};
+use super::files::{Shown, content_id, guessed_type};
 use super::invitation::{FILE_NAME, FILE_TYPE, invitation};
 use super::{check_line, readable};
 use crate::content::raw::{LINE_LIMIT, with_crlf, without_bom};
@@ -66,11 +66,7 @@ pub(super) fn content(
             return None;
         }
     }
-    if parts.text.is_empty() && parts.html.is_empty() {
-        violations.add("parts.text", "is empty, and so is html; give at least one of them");
-        return None;
-    }
-    let plain = (!parts.text.is_empty())
+    let plain = (!parts.text.is_empty() || parts.html.is_empty())
         .then(|| Content::Single(SinglePart::plain(text_with_crlf(&parts.text))));
     let html = (!parts.html.is_empty()).then(|| {
         let html = Content::Single(SinglePart::html(text_with_crlf(&parts.html)));
@@ -103,10 +99,14 @@ fn file(
     shown: &Shown,
     violations: &mut Violations,
 ) -> Option<SinglePart> {
+    let guessed;
     let (filename, media_type) = match (&*attachment.filename, &*attachment.content_type) {
         ("", _) if is_invitation => (FILE_NAME, FILE_TYPE),
         (name, _) if is_invitation => (name, FILE_TYPE),
-        (name, "") => (name, "application/octet-stream"),
+        (name, "") => {
+            guessed = guessed_type(attachment);
+            (name, &*guessed)
+        }
         given => given,
     };
     let content_id = content_id(attachment);

@@ -65,6 +65,19 @@ impl Shown {
     }
 }
 
+/// The media type that the name of `file` suggests.
+pub(super) fn guessed_type(file: &Attachment) -> String {
+    let guess = mime_guess::from_path(file.filename.trim()).first_raw();
+    // These types are not encoded, so a file that only has their extension could be refused.
+    let is_composite = |name: &str| name.starts_with("message/") || name.starts_with("multipart/");
+    let name = guess.filter(|name| !is_composite(name)).unwrap_or("application/octet-stream");
+    // Without a charset, text is read as ASCII (RFC 2046 section 4.1.2).
+    match name.starts_with("text/") && str::from_utf8(&file.content).is_ok() {
+        true => format!("{name}; charset=utf-8"),
+        false => name.to_owned(),
+    }
+}
+
 /// The bare id of an attachment. Other services want it as `cid:logo` or `<logo>`.
 pub(super) fn content_id(attachment: &Attachment) -> &str {
     let id = attachment.content_id.as_str();

@@ -5,6 +5,7 @@ use lettre::message::SinglePart;
 use lettre::message::header::ContentType;
 
 use super::body::text_with_crlf;
+use super::files::guessed_type;
 
 /// The media type of the attached copy. With text/calendar, some mail clients would show two invitations.
 pub(super) const FILE_TYPE: &str = "application/ics";
@@ -16,7 +17,8 @@ pub(super) const FILE_NAME: &str = "invite.ics";
 /// Returns `None` for other attachments, and for a calendar without a METHOD (RFC 5546), which asks
 /// for no reply.
 pub(super) fn invitation(attachment: &Attachment) -> Option<SinglePart> {
-    let media_type = attachment.content_type.split(';').next()?.trim();
+    let guessed = attachment.content_type.is_empty().then(|| guessed_type(attachment));
+    let media_type = guessed.as_ref().unwrap_or(&attachment.content_type).split(';').next()?.trim();
     if !media_type.eq_ignore_ascii_case("text/calendar") {
         return None;
     }

@@ -16,7 +16,7 @@ use super::addresses::{address_field, named};
 use super::encoded_words::decoded;
 use super::names::{phrase, unquoted};
 use super::{check_length, check_line, unfolded};
-use crate::content::raw::{is_blank, is_option};
+use crate::content::raw::{is_blank, is_message_id, is_option};
 
 /// Fields that are refused, each with the reason and the remedy.
 const RESERVED: [(&[&str], &str); 5] = [
@@ -25,7 +25,7 @@ const RESERVED: [(&[&str], &str); 5] = [
         "is written by Postrider; remove it (from, to, cc, reply_to and subject have fields of their own)",
     ),
     (
-        &["date", "message-id", "mime-version", "content-type", "content-transfer-encoding"],
+        &["date", "mime-version", "content-type", "content-transfer-encoding"],
         "is written by Postrider; remove it, or send the message as raw",
     ),
     (&["bcc", "resent-bcc"], "would be shown to all recipients; give the addresses in bcc"),
@@ -56,7 +56,7 @@ enum Syntax {
 
 /// Fields that may appear only once, with their syntax. Any other field is text, and may be
 /// repeated (RFC 5322 section 3.6).
-const KNOWN: [(&str, Syntax); 30] = [
+const KNOWN: [(&str, Syntax); 31] = [
     ("archived-at", Syntax::Links),
     ("auto-submitted", Syntax::Ascii),
     ("content-disposition", Syntax::Ascii),
@@ -79,6 +79,7 @@ const KNOWN: [(&str, Syntax); 30] = [
     ("list-unsubscribe-post", Syntax::Ascii),
     ("mail-followup-to", Syntax::Addresses),
     ("mail-reply-to", Syntax::Addresses),
+    ("message-id", Syntax::Ascii),
     ("precedence", Syntax::Ascii),
     ("priority", Syntax::Ascii),
     ("references", Syntax::Ascii),
@@ -120,6 +121,10 @@ pub(super) fn own_fields(fields: &[HeaderField], violations: &mut Violations) ->
             written += &address_field("Sender", named(&value_at, value, violations).as_slice());
             continue;
         }
+        if name.eq_ignore_ascii_case("message-id") {
+            written.extend(violations.check(value_at.as_str(), own_message_id(value)));
+            continue;
+        }
         let syntax = syntax.map_or(Syntax::Text, |(_, syntax)| *syntax);
         let value = in_ascii(value, syntax).map(|value| unfolded(&value));
         if let Some(value) = violations.check(value_at.as_str(), value)
@@ -143,6 +148,19 @@ fn check_name(name: &str) -> Result<HeaderName, String> {
     match RESERVED.iter().find(|(names, _)| names.contains(&&*lower)) {
         Some((_, problem)) => Err(format!("{name} {problem}")),
         None => Ok(token),
+    }
+}
+
+/// The field Message-ID for `value`, which may lack its angle brackets.
+fn own_message_id(value: &str) -> Result<String, &'static str> {
+    let value = value.trim();
+    let id = value.strip_prefix('<').and_then(|id| id.strip_suffix('>')).unwrap_or(value);
+    let is_plain = id.bytes().all(|byte| byte.is_ascii_graphic() && !b"<>".contains(&byte));
+    match is_plain && is_message_id(format!("<{id}>").as_bytes()) {
+        true => Ok(format!("Message-ID: <{id}>\r\n")),
+        false => {
+            Err("is not a Message-ID; write it in ASCII and without spaces: <4711@shop.example>")
+        }
     }
 }
 

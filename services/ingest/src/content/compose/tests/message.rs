@@ -8,7 +8,7 @@ use super::*;
 fn parts_become_a_message_that_a_reader_understands() {
     let mut parts = parts();
     parts.html = "<p>hello</p>".into();
-    parts.reply_to = "help@example.com".into();
+    parts.reply_to = vec!["help@example.com".into()];
     parts.headers = vec![HeaderField { name: "X-Order".into(), value: "42".into() }];
     parts.attachments = vec![Attachment {
         filename: "a.pdf".into(),
@@ -27,6 +27,45 @@ fn parts_become_a_message_that_a_reader_understands() {
     assert!(!made.replace("\r\n", "").contains(['\r', '\n']), "bare CR or LF");
 }
 
+#[test]
+fn replies_can_go_to_several_addresses() {
+    let entries = ["Lee, Ann <a@x.example>, \"b@x, c\" <b@x.example>,", "", "c@x.example (C, D)"];
+    let made = composed(&MessageParts { reply_to: entries.map(String::from).into(), ..parts() });
+    let expected = r#""Lee, Ann" <a@x.example>, "b@x, c" <b@x.example>, "C, D" <c@x.example>"#;
+    assert_eq!(fields(&made.unwrap(), "Reply-To"), [expected]);
+    let wrong = MessageParts { reply_to: vec!["a@x.example, bob".into()], ..parts() };
+    assert!(composed(&wrong).unwrap_err().contains("parts.reply_to[0]: \"bob\""));
+}
+
+#[test]
+fn the_senders_message_id_replaces_ours() {
+    let ids =
+        |id| composed(&with_fields(&[("message-id", id)])).map(|it| fields(&it, "Message-ID"));
+    assert_eq!(ids(" <1@shop.example>").unwrap(), ["<1@shop.example>"]);
+    assert_eq!(ids("1@shop.example").unwrap(), ["<1@shop.example>"]);
+    assert_eq!(ids("").unwrap(), ["<07070707-0707-0707-0707-070707070707@example.com>"]);
+    for wrong in ["<1@a>\r\nBcc: b@x.example", "<1@a> <2@a>", "<ü@a>", "<@a>"] {
+        assert!(ids(wrong).unwrap_err().contains("is not a Message-ID"), "{wrong}");
+    }
+}
+
+#[test]
+fn a_file_needs_neither_a_type_nor_a_text() {
+    for (filename, expected) in [
+        ("Scan.PDF", "application/pdf"),
+        ("a.csv", "text/csv; charset=utf-8"),
+        ("a.eml", "application/octet-stream"),
+        ("a", "application/octet-stream"),
+    ] {
+        let (filename, content) = (filename.into(), "ü".into());
+        let attachments = vec![Attachment { filename, content, ..Attachment::default() }];
+        let made = composed(&MessageParts { text: String::new(), attachments, ..parts() }).unwrap();
+        assert!(made.contains(&format!("Content-Type: {expected}\r\n")), "{made}");
+        let message = mail_parser::MessageParser::new().parse(made.as_bytes()).unwrap();
+        assert_eq!(message.attachment(0).unwrap().contents(), "ü".as_bytes());
+    }
+}
+
 /// Guards against quadratic time, which would take a minute here and hours for the largest message.
 #[test]
 fn composing_takes_linear_time() {
@@ -36,7 +75,7 @@ fn composing_takes_linear_time() {
     let addresses = (0..5000).map(|number| format!("customer{number}@example.com"));
     parts.to = addresses.collect();
     parts.cc = parts.to.clone();
-    parts.reply_to = format!("{} <ann@example.com>", "=?a?q?x ".repeat(4000));
+    parts.reply_to = vec![format!("{} <ann@example.com>", "=?a?q?x ".repeat(4000))];
     let begun = tokio::time::Instant::now();
     let made = composed(&parts).unwrap();
     let took = begun.elapsed();

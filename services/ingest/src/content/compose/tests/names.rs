@@ -39,7 +39,7 @@ fn an_encoded_name_is_readable_in_every_field() {
         parts.from = address.clone();
         parts.to = vec![address.clone()];
         parts.cc = vec![address.clone()];
-        parts.reply_to = address;
+        parts.reply_to = vec![address];
         parts.subject = name.trim_matches('"').into();
         parts.attachments = vec![Attachment {
             filename: format!("{}.txt", name.trim_matches('"')),
