@@ -171,9 +171,11 @@ interop/clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django
 	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
 	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
 
-interop/webhooks: tools build ## Verify webhooks with the standard's Python and Node libraries (needs Node)
+interop/webhooks: tools build ## Verify webhooks with the standard's Python and Node libraries, and with django-anymail (needs Node)
 	@deploy/tools.sh webhooks
 	tests/scripts/webhook-libraries.sh
+	@deploy/tools.sh vendors
+	@tests/scripts/with-trial.sh .tools/vendors/bin/python tests/scripts/webhook-formats.py
 
 interop/tracking: tools build ## Follow the tracked links of 210 odd mails in Chromium, and verify them with dkimpy
 	@deploy/tools.sh browser

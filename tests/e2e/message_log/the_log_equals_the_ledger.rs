@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use api::v1::submit_request::Content;
 use api::v1::{
-    BounceClass, Dimension, EventKind, Interval, JobState, LogStatus, SearchRequest,
-    StatisticsRequest, SubmitRequest,
+    BounceClass, Dimension, EventKind, Interval, JobState, ListEventsRequest, LogStatus,
+    SearchRequest, StatisticsRequest, SubmitRequest,
 };
 use mailsim::ledger::{Entry, Outcome};
 use serde_json::Value;
@@ -56,6 +56,7 @@ async fn the_log_equals_the_ledger() -> anyhow::Result<()> {
     replay(&mut cluster, "events-2").await?;
     compare_with_the_ledger(&cluster).await?;
     each_filter_finds_its_mail(&cluster).await?;
+    events_are_listed_in_pages(&cluster, &acme).await?;
     tenants_see_only_their_own(&cluster, &acme, &globex).await?;
     the_log_outlasts_redis(&mut cluster, &acme).await?;
     cluster.finish().await
@@ -200,6 +201,53 @@ async fn each_filter_finds_its_mail(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
+async fn events_are_listed_in_pages(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
+    let list = async |mut request: ListEventsRequest| {
+        // The events `accepted` of a message have the same time, so pages end between such.
+        request.page_size = sized(7, 997);
+        let mut all = Vec::new();
+        loop {
+            let page = api.log().list_events(request.clone()).await?.into_inner();
+            all.extend(page.events);
+            request.page_token = page.next_page_token;
+            if request.page_token.is_empty() {
+                return anyhow::Ok(all);
+            }
+        }
+    };
+    let (ledger, all) = (ledger(cluster)?, list(ListEventsRequest::default()).await?);
+    let microsecond =
+        |time: Option<prost_types::Timestamp>| time.map(|it| (it.seconds, it.nanos / 1000));
+    assert!(all.is_sorted_by_key(|event| microsecond(event.occurred_at)));
+    assert!(
+        all.iter()
+            .all(|event| event.message.as_ref().is_some_and(|it| it.subject == "Your receipt"))
+    );
+    let recipients = |kinds: &[EventKind]| {
+        let events = all.iter().filter(|event| kinds.contains(&event.kind()));
+        let mut recipients = Vec::from_iter(events.map(|event| &event.recipient));
+        recipients.sort();
+        recipients
+    };
+    let mut expected = Vec::from_iter(ledger.iter().map(|it| &it.recipient));
+    expected.sort();
+    assert_eq!(recipients(&[EventKind::Accepted]), expected);
+    assert_eq!(recipients(&[EventKind::Delivered, EventKind::Bounced]), expected);
+
+    let backwards = list(ListEventsRequest { newest_first: true, ..Default::default() }).await?;
+    assert!(backwards.iter().rev().eq(&all));
+    let middle = all[all.len() / 2].occurred_at;
+    let earlier = list(ListEventsRequest { until: middle, ..Default::default() }).await?;
+    let later = list(ListEventsRequest { since: middle, ..Default::default() }).await?;
+    assert!(!earlier.is_empty() && !later.is_empty() && [earlier, later].concat() == all);
+    for (tag, share) in [("plan", 2), ("plan=pro", 1), ("other", 0)] {
+        let command = format!("events --tenant acme --log --since 1d --kind bounced --tag {tag}");
+        let found = cluster.administer(&command).await?.lines().count();
+        assert_eq!(found, ledger.len() / RECIPIENTS / 2 * share, "{tag}");
+    }
+    Ok(())
+}
+
 async fn tenants_see_only_their_own(
     cluster: &Cluster,
     acme: &Api,
@@ -250,6 +298,7 @@ async fn the_log_outlasts_redis(cluster: &mut Cluster, api: &Api) -> anyhow::Res
     bounce(cluster, &arrival.context("it did not arrive")?).await?;
     let late = api.reported(1).await?.remove(0);
     assert_eq!((&*late.recipient, &*late.campaign), (LATE, "control"));
+    assert!(late.message.is_some() && late.message == found.message, "{late:?}");
     assert_eq!(late.hop.context("no hop")?.provider, "gmail");
     caught_up(api).await?;
     let job = api.get(&found.job_id).await?.jobs.remove(0);

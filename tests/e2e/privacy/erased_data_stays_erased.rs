@@ -179,7 +179,7 @@ async fn all_answers(
 ) -> anyhow::Result<Vec<String>> {
     cluster.administer(&format!("suppression add {BOB} --tenant acme")).await?;
     let mut answers = vec![cluster.administer("events --since 1h --tenant acme -o json").await?];
-    for path in ["/v1/log", "/v1/suppressions"] {
+    for path in ["/v1/log", "/v1/log/events", "/v1/suppressions"] {
         answers.push(get(acme, path).await?.to_string());
     }
     for suffix in ["", "/content"] {

@@ -69,6 +69,8 @@ async fn applications_receive_events() -> anyhow::Result<()> {
     assert!(events(&arrays).values().all(|event| event["kind"] == "accepted"));
     listmonk_gets_what_it_documents(&receiver.receive("lists", 3).await?);
 
+    vendors_formats_name_the_message(&receiver, &message).await?;
+
     rotate_and_replay(&cluster, &receiver, &secret, &hooks).await?;
     listmonk_learns_of_suppressed_readers(&cluster, &receiver).await?;
     let shown = webhook(&cluster, "list -o json").await?
@@ -92,6 +94,11 @@ async fn doctor_misses_the_service(cluster: &mut Cluster) -> anyhow::Result<()> 
 }
 
 async fn add_other_formats(cluster: &Cluster, receiver: &Receiver) -> anyhow::Result<()> {
+    for format in ["resend", "mailgun", "sendgrid", "ses"] {
+        let url = receiver.url(format);
+        webhook(cluster, &format!("add {format} {url} --format {format} --kind complained"))
+            .await?;
+    }
     let lists = receiver.url("lists").replace("//", "//api:hunter2@");
     webhook(cluster, &format!("add lists {lists} --format listmonk")).await?;
     webhook(
@@ -104,6 +111,24 @@ async fn add_other_formats(cluster: &Cluster, receiver: &Receiver) -> anyhow::Re
         &format!("add lines {} --batch-size 500 --format ndjson", receiver.url("lines")),
     )
     .await?;
+    Ok(())
+}
+
+/// `make interop WHAT=webhooks` has django-anymail read these formats, and check their signatures.
+async fn vendors_formats_name_the_message(
+    receiver: &Receiver,
+    message: &str,
+) -> anyhow::Result<()> {
+    for (format, begins, proof) in [
+        ("resend", "{", "svix-signature"),
+        ("mailgun", r#"{"signature":"#, "webhook-signature"),
+        ("sendgrid", "[{", "x-twilio-email-event-webhook-signature"),
+        ("ses", "{", "x-amz-sns-message-id"),
+    ] {
+        let hook = receiver.receive(format, 1).await?.remove(0);
+        assert!(hook.body.starts_with(begins) && hook.headers.contains_key(proof), "{hook:?}");
+        assert!(hook.body.contains(&format!("{message}@acme.example")), "{hook:?}");
+    }
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use prost_reflect::{EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, Messa
 use serde_json::{Map, Value, json};
 
 /// Every list of strings can be given as one string. The document says so only where users expect it.
-const ADDRESS_LISTS: [&str; 3] = ["to", "cc", "bcc"];
+const ADDRESS_LISTS: [&str; 4] = ["to", "cc", "bcc", "reply_to"];
 
 /// Collects the schemas that the document refers to.
 pub(super) struct Schemas {

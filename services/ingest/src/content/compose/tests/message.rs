@@ -112,7 +112,7 @@ fn every_wrong_field_is_named_at_once() {
     let mut parts = parts();
     parts.from = "ann".into();
     parts.subject = "hi\r\nBcc: evil@example.com".into();
-    parts.text.clear();
+    parts.text = "\0".into();
     parts.headers = vec![
         HeaderField { name: "Return-Path".into(), value: "x".into() },
         HeaderField { name: "X-A".into(), value: "x\ny".into() },
