@@ -65,7 +65,7 @@ impl Acceptor {
         let jobs = self.jobs(draft, screened.to_queue(), content).await?;
         let published: Vec<Published> = stream::iter(traced(jobs, storing.as_ref()))
             .map(|job| async {
-                let stored = self.publish_job(draft, &job, earlier, &copies).await;
+                let stored = self.publish_job(&job, earlier, &copies).await;
                 Published { recipient: job.recipient, job: job.id, suppressed: None, stored }
             })
             .buffered(MAX_IN_FLIGHT)
@@ -101,7 +101,6 @@ impl Acceptor {
 
     async fn publish_job(
         &self,
-        draft: &Draft,
         job: &Job,
         earlier: EarlierCall,
         copies: &Copies<'_>,
