@@ -26,6 +26,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".")
         // These hold private keys and passwords.
         .skip_debug([
+            ".postrider.v1.AwsCredentials",
             ".postrider.v1.DkimOptions",
             ".postrider.v1.WebhookSettings",
             ".postrider.internal.v1.WebhookSecrets",

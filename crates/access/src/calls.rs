@@ -160,6 +160,7 @@ pub static CALLS: &[Call] = &[
     call("Identity/WhoAmI",                Anyone,           Never,    "GET /v1/identity",                     "get_identity"),
     call("Identity/LogIn",                 Anyone,           Always,   "POST /v1/identity/log-in",             "log_in"),
     call("Identity/LogOut",                Anyone,           Always,   "POST /v1/identity/log-out",            "log_out"),
+    call("Identity/GetAwsCredentials",     Anyone,           Always,   "POST /v1/identity/aws-credentials",    "get_aws_credentials"),
     call("Audit/ListEntries",              Either(Read),     Never,    "GET /v1/audit",                        "list_audit_entries"),
     call("Erasure/Erase",                  Either(Erase),    Always,   "POST /v1/erasures",                    "erase"),
 ];

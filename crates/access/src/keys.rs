@@ -2,6 +2,7 @@
 //!
 //! Answers from memory, which follows the directory. So a revoked key is refused at once.
 
+mod aws;
 mod ring;
 
 use std::collections::{HashMap, HashSet};
@@ -17,6 +18,7 @@ use redis_state::History;
 use runtime::Shutdown;
 use tonic::{Code, Request, Status};
 
+pub use self::aws::AwsKeys;
 pub use self::ring::ApiKeyError;
 use self::ring::KeyRing;
 use crate::refusal::violations::status;
@@ -56,6 +58,8 @@ pub struct Keys {
     configured: Arc<[Arc<ApiKey>]>,
     ring: Derived<DirectoryRecord, KeyRing>,
     admin_keys: AdminKeys,
+    /// `None`: the installation has no secret.
+    aws: Option<AwsKeys>,
     /// The digests of the keys that were used since the last write.
     used: Mutex<HashSet<[u8; 32]>>,
     history: History,
@@ -79,6 +83,10 @@ pub struct VerifiedKey {
     scopes: &'static [Scope],
 }
 
+/// A request extension with the key whose AWS credentials have signed the request. It stands in for a bearer token.
+#[derive(Debug, Clone)]
+pub struct SignedBy(pub Arc<ApiKey>);
+
 impl VerifiedKey {
     /// The tenant that owns the key.
     pub fn tenant(&self) -> &Tenant {
@@ -95,6 +103,7 @@ impl Keys {
     /// Follows `directory`, which must be loaded.
     pub fn new(
         config: ConfiguredKeys,
+        aws: Option<AwsKeys>,
         directory: Directory<DirectoryRecord>,
         history: History,
         clock: Arc<dyn Clock>,
@@ -115,6 +124,7 @@ impl Keys {
             configured,
             ring,
             admin_keys: config.admin_keys,
+            aws,
             used: Mutex::default(),
             history,
             clock,
@@ -132,6 +142,25 @@ impl Keys {
         if self.admin_keys.contains_key(&digest) {
             return Err(ApiKeyError::AdminKey);
         }
+        self.verify_digest(digest, client, scopes)
+    }
+
+    /// Checks that `client` may use the key that has signed a request for all `scopes`.
+    pub fn verify_signer(
+        &self,
+        SignedBy(key): &SignedBy,
+        client: IpAddr,
+        scopes: &'static [Scope],
+    ) -> Result<VerifiedKey, ApiKeyError> {
+        self.verify_digest(key.digest, client, scopes)
+    }
+
+    fn verify_digest(
+        &self,
+        digest: [u8; 32],
+        client: IpAddr,
+        scopes: &'static [Scope],
+    ) -> Result<VerifiedKey, ApiKeyError> {
         let ring = self.ring.get();
         let key = ring.verify(&digest, client, scopes, self.clock.now())?;
         self.mark_used(digest);
@@ -197,6 +226,26 @@ impl Keys {
             Some(name) => Some(KnownKey::Admin(name.clone())),
             None => self.ring.get().get(&digest).map(KnownKey::Tenant),
         }
+    }
+
+    /// The keys from which AWS credentials derive. Fails if the installation has no secret.
+    pub fn aws(&self) -> Result<&AwsKeys, Status> {
+        self.aws.as_ref().ok_or_else(|| {
+            let problem = "AWS credentials derive from the installation's secret, and this server has none; set \
+                           domains.secret_file";
+            status(Code::FailedPrecondition, "SECRET_MISSING", problem)
+        })
+    }
+
+    /// The key with this AWS access key id, if `client` may use it. The id is no secret, so this proves nothing.
+    pub fn claimed_by(&self, access_key_id: &str, client: IpAddr) -> Result<Arc<ApiKey>, Status> {
+        let ring = self.ring.get();
+        let digest = ring.digest_of(access_key_id, self.aws()?).ok_or_else(|| {
+            let problem = "authorization: unknown or revoked access key id; get the credentials of an API key with: \
+                           postrider key aws";
+            status(Code::Unauthenticated, "API_KEY_INVALID", problem)
+        })?;
+        Ok(Arc::clone(ring.verify(digest, client, &[], self.clock.now())?))
     }
 
     /// The keys that are in the configuration.

@@ -39,6 +39,8 @@ const ANSWERS: u64 = 1;
 const WATCHES: u64 = 1;
 const CONNECTIONS: u64 = 2;
 const COPIES_TO_STORE: u64 = 1;
+/// The part of `ARRIVING` for bodies whose signature is not checked yet.
+const UNPROVEN: u64 = 1;
 /// Suppression imports that may collect addresses at once. Each uses up to 32 MiB.
 const IMPORTS: u32 = 2;
 
@@ -110,7 +112,7 @@ impl TenantSemaphore {
 }
 
 /// Waits for a permit. Refuses with [`Reason::Busy`] after [`ACQUIRE_TIMEOUT`].
-pub async fn or_busy(acquiring: impl Future<Output = Permit>) -> Result<Permit, Refusal> {
+pub async fn or_busy<T>(acquiring: impl Future<Output = T>) -> Result<T, Refusal> {
     let acquired = tokio::time::timeout(ACQUIRE_TIMEOUT, acquiring).await;
     acquired.map_err(|_| busy())
 }
@@ -128,6 +130,7 @@ pub fn busy() -> Refusal {
 /// deadlocks.
 pub struct Memory {
     budget: ByteSize,
+    unproven: TenantSemaphore,
     arriving: TenantSemaphore,
     in_progress: TenantSemaphore,
     answers: TenantSemaphore,
@@ -144,6 +147,7 @@ impl Memory {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             budget,
+            unproven: TenantSemaphore::new(part(UNPROVEN)),
             arriving: TenantSemaphore::new(part(ARRIVING)),
             in_progress: TenantSemaphore::new(part(IN_PROGRESS)),
             answers: TenantSemaphore::new(part(ANSWERS)),
@@ -183,6 +187,14 @@ impl Memory {
     /// Waits for memory to receive `bytes` of a message.
     pub async fn arriving(&self, tenant: &Tenant, bytes: usize) -> Permit {
         self.arriving.acquire(tenant, units(bytes)).await
+    }
+
+    /// Waits for memory to receive a body that only claims to be of `tenant`. Such bodies never use the tenant's own
+    /// share. A permit is capped at half of their part, so together they take at most twice that part.
+    pub async fn unproven(&self, tenant: &Tenant, bytes: usize) -> [Permit; 2] {
+        let turn = self.unproven.acquire(tenant, units(bytes)).await;
+        let memory = Arc::clone(&self.arriving.all).acquire_many_owned(units(bytes)).await.ok();
+        [turn, Permit([None, memory])]
     }
 
     /// Waits for memory to accept a message of `bytes`, with `entries` in its repeated fields.

@@ -102,6 +102,12 @@ impl Refusal {
         Self { retry_after: Some(after), ..self }
     }
 
+    /// The same refusal with another text.
+    #[must_use]
+    pub fn reworded(self, problem: String) -> Self {
+        Self { problem, ..self }
+    }
+
     /// The problem and its remedy.
     pub fn message(&self) -> &str {
         &self.problem

@@ -1,6 +1,8 @@
-//! Small values: classes, times, replies, bounce classes.
+//! Small values: classes, times, replies, bounce classes, status codes.
 
 use model::{BounceClass, Class, Reply, Timestamp};
+use tonic::Code;
+use tonic::codegen::http::StatusCode;
 
 use crate::v1;
 
@@ -42,6 +44,30 @@ pub fn reply_to_wire(reply: &Reply) -> v1::Reply {
 pub(crate) fn reply_from_wire(reply: &v1::Reply) -> Option<Reply> {
     let code = u16::try_from(reply.code).ok()?;
     Some(Reply::new(code, reply.enhanced_code.parse().ok(), &reply.text))
+}
+
+/// The HTTP status of an error. Only errors that a retry can mend become 408, 429 or 5xx, because
+/// HTTP clients retry those by themselves.
+pub fn http_status(code: Code, reason: &str) -> StatusCode {
+    if matches!(reason, "CALL_TOO_LARGE" | "MESSAGE_TOO_LARGE" | "MESSAGE_OVER_QUOTA") {
+        return StatusCode::PAYLOAD_TOO_LARGE;
+    }
+    match code {
+        Code::InvalidArgument | Code::Cancelled => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::DeadlineExceeded => StatusCode::REQUEST_TIMEOUT,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::OutOfRange => StatusCode::GONE,
+        Code::FailedPrecondition => StatusCode::UNPROCESSABLE_ENTITY,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Ok | Code::Unknown | Code::Internal | Code::DataLoss => {
+            StatusCode::INTERNAL_SERVER_ERROR
+        }
+    }
 }
 
 /// Both directions of the bounce classes from one table, so that they cannot drift apart.

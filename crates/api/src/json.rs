@@ -16,6 +16,8 @@
 //! string or enum value in place of a list, and the fields of `SubmitRequest.parts` and `UpdateTenantRequest.tenant` at the top
 //! level of the request.
 
+mod text;
+
 use std::sync::LazyLock;
 
 use prost::Name;
@@ -24,6 +26,8 @@ use prost_reflect::{
     MessageDescriptor, SerializeOptions, Value as Field,
 };
 use serde_json::Value;
+
+pub use self::text::{count_values, count_values_except, well_formed};
 
 /// Errors may quote the input, so their text is cut off.
 const MAX_PROBLEM_CHARS: usize = 400;

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use access::calls::{self, Recording, Who};
-use access::keys::{KnownKey, forwarded_for};
+use access::keys::{KnownKey, SignedBy, forwarded_for};
 use api::v1::AuditEntry;
 use axum::Router;
 use axum::body::Body;
@@ -72,7 +72,10 @@ async fn record_call(
     let (who, recording) = rules.unwrap_or((Who::Admin, Recording::Always));
     // The service `Identity` describes the key. Other calls that are not recorded do not need it.
     let needs_key = recording != Recording::Never || who == Who::Anyone;
-    let key = needs_key.then(|| trail.keys.identify(request.headers()));
+    let key = needs_key.then(|| match request.extensions().get() {
+        Some(SignedBy(key)) => Some(KnownKey::Tenant(Arc::clone(key))),
+        None => trail.keys.identify(request.headers()),
+    });
     let Some(key) = key.flatten() else {
         return next.run(request).await;
     };

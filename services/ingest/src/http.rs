@@ -2,12 +2,16 @@
 //!
 //! Turns a request into the gRPC call that [`routes`] names, passes it to the gRPC router, and turns the answer into
 //! JSON. Never checks a key, reads a body or validates a field: the router does, as for every other call.
+//!
+//! The requests of other vendors' APIs take the same way, in [`dialect`].
 
 mod answer;
+mod dialect;
 mod openapi;
 mod problem;
 mod request;
 mod routes;
+mod signatures;
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
@@ -16,10 +20,12 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, header};
 use axum::response::{IntoResponse as _, Response};
+use dialects::Dialect;
 use tonic::codegen::Service as _;
 
 pub use self::openapi::openapi;
 use self::problem::Problem;
+pub(crate) use self::signatures::Signatures;
 use crate::grpc::connections::Peer;
 
 /// Where the OpenAPI document is served. It needs no API key.
@@ -27,13 +33,16 @@ const OPENAPI_PATH: &str = "/v1/openapi.json";
 const JSON: &str = "application/json";
 
 /// A router that passes gRPC calls on to `grpc`, and serves all other requests as the HTTP API.
-pub(crate) fn beside(grpc: Router) -> Router {
-    Router::new().fallback(serve).with_state(grpc)
+pub(crate) fn beside(grpc: Router, signatures: Signatures) -> Router {
+    Router::new().fallback(serve).with_state((grpc, Arc::new(signatures)))
 }
 
-async fn serve(State(grpc): State<Router>, request: Request) -> Response {
+async fn serve(State((grpc, signatures)): State<(Router, Arc<Signatures>)>, request: Request) -> Response {
     if is_grpc(request.headers()) {
         return call(grpc, request).await;
+    }
+    if let Some(dialect) = Dialect::of(request.method(), request.uri(), request.headers()) {
+        return dialect::serve(dialect, grpc, &signatures, request).await;
     }
     let peer = request.extensions().get::<Arc<Peer>>().cloned();
     let not_admitted = match request.uri().path() {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::Access;
-use access::keys::Keys;
+use access::keys::{AwsKeys, Keys};
 use access::memory::Memory;
 use anyhow::Context as _;
 use axum::Router;
@@ -27,6 +27,7 @@ use crate::certificate::Certificate;
 use crate::config::Config;
 use crate::grpc::admission::Admission;
 use crate::grpc::connections;
+use crate::http::{self, Signatures};
 use crate::smtp::SmtpListeners;
 
 /// How long shutdown waits for pending writes to Redis.
@@ -46,6 +47,8 @@ pub struct Deps {
     pub clock: Arc<dyn Clock>,
     /// The address of tracked links and the keys that sign them, if the installation has one.
     pub links: Option<(tracking::BaseUrl, tracking::LinkKeys)>,
+    /// The keys from which the AWS credentials of API keys derive, if the installation has a secret.
+    pub aws_keys: Option<AwsKeys>,
     /// The suppression list.
     pub suppressions: Suppressions,
     /// Reports whether the service accepts messages.
@@ -91,7 +94,8 @@ impl Ingest {
         let Self { config, deps, .. } = self;
         let directory = deps.records.follow().await;
         let (history, clock) = (deps.history.clone(), Arc::clone(&deps.clock));
-        let keys = Arc::new(Keys::new(config.keys(), directory.clone(), history, clock));
+        let aws = deps.aws_keys.clone();
+        let keys = Arc::new(Keys::new(config.keys(), aws, directory.clone(), history, clock));
         let flush_uses = Arc::clone(&keys).flush_uses(tasks.shutdown().clone());
         tasks.keep_draining("keep uses of API keys", flush_uses);
         Access {
@@ -162,7 +166,13 @@ async fn start_services(
         .add_service(submission(agent.clone(), largest_call, tasks));
     let trail = Trail::start(&deps.queue, Arc::clone(keys), Arc::clone(&deps.clock), tasks);
     let routes = audit::admit_and_record(routes.prepare().into_axum_router(), admission, &trail);
-    Ok(Services { routes: crate::http::beside(routes), agent })
+    let signatures = Signatures {
+        keys: Arc::clone(keys),
+        memory: Arc::clone(memory),
+        clock: Arc::clone(&deps.clock),
+        max_bytes: largest_call,
+    };
+    Ok(Services { routes: http::beside(routes, signatures), agent })
 }
 
 /// gRPC reflection, for clients that have no `.proto` files.

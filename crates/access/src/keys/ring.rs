@@ -2,16 +2,21 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use model::{ApiKey, Scope, Timestamp};
 use tonic::{Code, Status};
 
+use super::AwsKeys;
 use crate::refusal::violations::status;
 
 /// The keys in the configuration and those in the directory.
 #[derive(Debug, Default)]
-pub(super) struct KeyRing(HashMap<[u8; 32], Arc<ApiKey>>);
+pub(super) struct KeyRing {
+    keys: HashMap<[u8; 32], Arc<ApiKey>>,
+    /// The digests by their AWS access key ids, from the first signed request on.
+    by_aws_id: OnceLock<HashMap<String, [u8; 32]>>,
+}
 
 /// The reason why an API key is refused. A caller with a wrong secret only ever gets `Unknown`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -71,7 +76,7 @@ impl KeyRing {
         for key in keys {
             ring.entry(key.digest).or_insert(key);
         }
-        Self(ring)
+        Self { keys: ring, by_aws_id: OnceLock::new() }
     }
 
     /// The key with this digest, if it may be used from `client` for all of `scopes`.
@@ -82,7 +87,7 @@ impl KeyRing {
         scopes: &[Scope],
         now: Timestamp,
     ) -> Result<&Arc<ApiKey>, ApiKeyError> {
-        let key = self.0.get(digest).ok_or(ApiKeyError::Unknown)?;
+        let key = self.keys.get(digest).ok_or(ApiKeyError::Unknown)?;
         if let Some(end) = key.expires_at
             && key.has_expired(now)
         {
@@ -99,7 +104,13 @@ impl KeyRing {
 
     /// The key with this digest, without any check.
     pub(super) fn get(&self, digest: &[u8; 32]) -> Option<Arc<ApiKey>> {
-        self.0.get(digest).cloned()
+        self.keys.get(digest).cloned()
+    }
+
+    /// The digest of the key with this AWS access key id.
+    pub(super) fn digest_of(&self, access_key_id: &str, aws: &AwsKeys) -> Option<&[u8; 32]> {
+        let all = || self.keys.keys().map(|digest| (aws.id(digest), *digest)).collect();
+        self.by_aws_id.get_or_init(all).get(access_key_id)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use api::json::to_json;
-use api::v1::{ApiKey, CreateKeyRequest, CreateKeyResponse, RevokeKeyRequest};
+use api::v1::{ApiKey, AwsCredentials, CreateKeyRequest, CreateKeyResponse, GetAwsCredentialsRequest, RevokeKeyRequest};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use model::Scope;
@@ -28,6 +28,8 @@ enum KeyCommand {
     List(OwnerArgs),
     /// Revoke an API key. Calls and sessions that use it end within 5 seconds.
     Revoke(RevokeArgs),
+    /// Print the AWS credentials that stand for your API key, for a client of SES.
+    Aws(CommonArgs),
 }
 
 #[derive(Debug, Args)]
@@ -83,6 +85,12 @@ pub(crate) async fn run(args: &KeyArgs) -> anyhow::Result<ExitCode> {
             common.run(call, |keys, output| output.list(&keys, table)).await
         }
         KeyCommand::Revoke(args) => revoke(args).await,
+        KeyCommand::Aws(common) => {
+            let request = GetAwsCredentialsRequest {};
+            let call =
+                async |client: &ApiClient| client.identity().get_aws_credentials(request).await;
+            common.ask(call, show_aws).await
+        }
     }
 }
 
@@ -118,6 +126,12 @@ fn show_new(created: CreateKeyResponse, output: Output) -> anyhow::Result<()> {
             print(key)
         }
     }
+}
+
+/// Prints the credentials as the variables that all AWS clients read.
+fn show_aws(credentials: &AwsCredentials) -> anyhow::Result<()> {
+    print(format!("AWS_ACCESS_KEY_ID={}", credentials.access_key_id))?;
+    print(format!("AWS_SECRET_ACCESS_KEY={}", credentials.secret_access_key))
 }
 
 async fn revoke(args: &RevokeArgs) -> anyhow::Result<ExitCode> {

@@ -1,9 +1,9 @@
-//! Describes the key of a call, and begins and ends sessions.
+//! Describes the key of a call, gives its AWS credentials, and begins and ends sessions.
 
-use access::keys::KnownKey;
+use access::keys::{ApiKeyError, KnownKey};
 use access::refusal::violations::status;
 use api::v1::identity_server::Identity;
-use api::v1::{Caller, LogInRequest, LogOutRequest, LogOutResponse, WhoAmIRequest};
+use api::v1::{AwsCredentials, Caller, GetAwsCredentialsRequest, LogInRequest, LogOutRequest, LogOutResponse, WhoAmIRequest};
 use tonic::{Code, Request, Response, Status};
 
 use super::sessions::{Logouts, Session};
@@ -25,13 +25,13 @@ impl Identity for IdentityService {
             let problem = "session: it has ended; log in again";
             return Err(status(Code::Unauthenticated, "SESSION_ENDED", problem));
         }
-        Ok(Response::new(describe(key)))
+        Ok(Response::new(describe(key, &self.tenants)))
     }
 
     async fn log_in(&self, request: Request<LogInRequest>) -> Result<Response<Caller>, Status> {
         Ok(Response::new(Caller {
             session: Session::begin(self.tenants.clock.now()).into_id(),
-            ..describe(key_of(&request)?)
+            ..describe(key_of(&request)?, &self.tenants)
         }))
     }
 
@@ -44,6 +44,20 @@ impl Identity for IdentityService {
         ended.await.map_err(|error| not_changed("the session", &error))?;
         Ok(Response::new(LogOutResponse {}))
     }
+
+    async fn get_aws_credentials(
+        &self,
+        request: Request<GetAwsCredentialsRequest>,
+    ) -> Result<Response<AwsCredentials>, Status> {
+        let KnownKey::Tenant(key) = key_of(&request)? else {
+            return Err(ApiKeyError::AdminKey.into());
+        };
+        let aws = self.tenants.keys.aws()?;
+        Ok(Response::new(AwsCredentials {
+            access_key_id: aws.id(&key.digest),
+            secret_access_key: aws.secret(&key.digest),
+        }))
+    }
 }
 
 fn key_of<T>(request: &Request<T>) -> Result<&KnownKey, Status> {
@@ -51,7 +65,7 @@ fn key_of<T>(request: &Request<T>) -> Result<&KnownKey, Status> {
     key.ok_or_else(|| Status::unavailable("the API key is too new; try again"))
 }
 
-fn describe(key: &KnownKey) -> Caller {
+fn describe(key: &KnownKey, tenants: &Tenants) -> Caller {
     match key {
         KnownKey::Admin(name) => {
             Caller { is_admin: true, key_name: name.to_string(), ..Caller::default() }
@@ -63,6 +77,7 @@ fn describe(key: &KnownKey) -> Caller {
             scopes: key.scopes.iter().map(|scope| api::key_scope_to_wire(*scope).into()).collect(),
             expires_at: key.expires_at.map(api::timestamp_to_wire),
             session: String::new(),
+            quotas: tenants.directory.tenant(&key.tenant, |it| api::quotas_to_wire(&it.quotas)),
         },
     }
 }

@@ -27,7 +27,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 use self::body::{BodyReader, CallKind};
-pub(crate) use self::body::{FRAME_HEADER, Framing, JsonBody};
+pub(crate) use self::body::{FRAME_HEADER, Framing, JsonBody, read_timeout, too_slow};
 use self::compression::Compression;
 use self::entries::Shape;
 use super::connections::{Call, Peer};
@@ -175,7 +175,10 @@ impl Admission {
                 let client = client.ok_or_else(unconnected)?;
                 let headers = request.headers();
                 let scopes = who.map_or(&[][..], Who::scopes);
-                let verified = self.keys.authenticate(headers, client, scopes)?;
+                let verified = match request.extensions().get() {
+                    Some(signer) => self.keys.verify_signer(signer, client, scopes)?,
+                    None => self.keys.authenticate(headers, client, scopes)?,
+                };
                 peer.belongs_to(verified.tenant());
                 match who {
                     Some(Who::Admin) => Caller::Tenant(verified.tenant().clone()).check_admin()?,

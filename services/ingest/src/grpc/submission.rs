@@ -38,6 +38,11 @@ const ANSWER_LIMIT: usize = 4 << 20;
 const ANSWER_BYTES_PER_RECIPIENT: usize = 48;
 const ANSWER_BYTES_PER_MESSAGE: usize = 1100;
 
+/// A request extension that makes a batch all or nothing, as other vendors' are: if a dry run refuses one of its
+/// messages, none is sent. A quota or a failure of the queue can still divide it.
+#[derive(Clone, Copy)]
+pub(crate) struct CheckFirst;
+
 /// The service `postrider.v1.Submission`.
 pub(crate) struct SubmissionService {
     pub(crate) agent: SubmissionAgent,
@@ -80,9 +85,13 @@ impl Submission for SubmissionService {
         let tenant = tenant_of(&request)?;
         let agent = self.agent_for(&request);
         let unreadable = Unreadable::of(&request);
+        let checks_first = request.extensions().get::<CheckFirst>().is_some();
         let mut messages = request.into_inner().messages;
         messages.iter_mut().for_each(default_recipients);
         check_batch(&messages)?;
+        if checks_first && messages.len() > 1 {
+            try_out(&agent, &tenant, &messages).await?;
+        }
         let mut order = KeyOrder::default();
         let results = stream::iter(messages)
             .enumerate()
@@ -186,6 +195,22 @@ fn check_batch(messages: &[SubmitRequest]) -> Result<(), Refusal> {
         violations.add("messages", problem);
     }
     violations.finish(Some(()))
+}
+
+/// Makes a dry run of each message. The error is that of the first one that is refused.
+async fn try_out(
+    agent: &SubmissionAgent,
+    tenant: &Tenant,
+    messages: &[SubmitRequest],
+) -> Result<(), Refusal> {
+    for (number, message) in (1..).zip(messages) {
+        let trial = SubmitRequest { dry_run: true, ..message.clone() };
+        if let Err(refused) = agent.accept(tenant, trial, Origin::Api, None).await {
+            let problem = format!("{refused}; this is message {number}, and none was sent");
+            return Err(refused.reworded(problem));
+        }
+    }
+    Ok(())
 }
 
 /// Accepts one message of a batch or stream, in its turn. A refusal does not end the call.

@@ -30,16 +30,11 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 
 /// Converts the `answer` of a call to `endpoint`. An error before the first byte becomes the HTTP status.
 pub(super) async fn to_json(endpoint: &Endpoint, answer: Response) -> Result<Response, Status> {
-    check(answer.headers())?;
-    let answers = Answers {
-        descriptor: endpoint.call.output(),
-        body: answer.into_body(),
-        arrived: BytesMut::new(),
-    };
+    let (answers, kind) = (Answers::of(answer)?, endpoint.call.output());
     let (content_type, body) = match endpoint.exchange {
-        Exchange::Objects => (JSON, object(answers).await?),
-        Exchange::Lines => (LINES, lines(answers).await?),
-        Exchange::Events => (EVENTS, Body::from_stream(events(answers))),
+        Exchange::Objects => (JSON, object(answers, &kind).await?),
+        Exchange::Lines => (LINES, lines(answers, kind).await?),
+        Exchange::Events => (EVENTS, Body::from_stream(events(answers, kind))),
     };
     let mut response = ([(header::CONTENT_TYPE, content_type)], body).into_response();
     if endpoint.exchange != Exchange::Objects {
@@ -57,13 +52,32 @@ fn check(headers: &HeaderMap) -> Result<(), Status> {
 }
 
 /// The messages of a gRPC answer.
-struct Answers {
-    descriptor: MessageDescriptor,
+pub(super) struct Answers {
     body: Body,
     arrived: BytesMut,
 }
 
 impl Answers {
+    /// Fails if the call was refused.
+    pub(super) fn of(answer: Response) -> Result<Self, Status> {
+        check(answer.headers())?;
+        Ok(Self { body: answer.into_body(), arrived: BytesMut::new() })
+    }
+
+    /// All messages as one. Concatenation merges them: lists are joined, and other fields have their last value.
+    pub(super) async fn merged(&mut self) -> Result<Bytes, Status> {
+        let mut merged = BytesMut::new();
+        while let Some(message) = self.next().await? {
+            merged.unsplit(message);
+        }
+        Ok(merged.freeze())
+    }
+
+    /// A body with `text`, which keeps the memory of the call until it has been sent.
+    pub(super) fn into_text(self, text: String) -> Body {
+        Bytes::from_owner(Charged { text, _until_sent: self.body }).into()
+    }
+
     /// The next message; `None` at the end. Cancelling this loses nothing.
     async fn next(&mut self) -> Result<Option<BytesMut>, Status> {
         loop {
@@ -84,9 +98,9 @@ impl Answers {
         }
     }
 
-    async fn next_json(&mut self) -> Result<Option<Value>, Status> {
+    async fn next_json(&mut self, kind: &MessageDescriptor) -> Result<Option<Value>, Status> {
         let message = self.next().await?;
-        message.map(|message| json_of(&self.descriptor, &message)).transpose()
+        message.map(|message| json_of(kind, &message)).transpose()
     }
 }
 
@@ -102,18 +116,14 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
-/// All answers as one object. Concatenation merges them: lists are joined, and other fields have their last value.
-async fn object(mut answers: Answers) -> Result<Body, Status> {
-    let mut merged = BytesMut::new();
-    while let Some(message) = answers.next().await? {
-        merged.unsplit(message);
-    }
-    let Answers { descriptor, body, .. } = answers;
+/// All answers as one object.
+async fn object(mut answers: Answers, kind: &MessageDescriptor) -> Result<Body, Status> {
+    let merged = answers.merged().await?;
     if merged.len() <= SMALL_BYTES {
-        let text = format!("{}\n", json_of(&descriptor, &merged)?);
-        return Ok(Bytes::from_owner(Charged { text, _until_sent: body }).into());
+        return Ok(answers.into_text(format!("{}\n", json_of(kind, &merged)?)));
     }
-    let pieces = pieces(&descriptor, merged.freeze())?.inspect(move |_| {
+    let body = answers.body;
+    let pieces = pieces(kind, merged)?.inspect(move |_| {
         let _until_sent = &body;
     });
     Ok(Body::from_stream(stream::iter(pieces)))
@@ -173,14 +183,14 @@ fn split_off(
 /// One answer on each line. An error ends them with `{"error": <problem>}`.
 ///
 /// The status waits for the first answer: a client that expects "100 Continue" would not send its body after a 200.
-async fn lines(mut answers: Answers) -> Result<Body, Status> {
-    let Some(first) = answers.next_json().await? else {
+async fn lines(mut answers: Answers, kind: MessageDescriptor) -> Result<Body, Status> {
+    let Some(first) = answers.next_json(&kind).await? else {
         return Ok(Body::empty());
     };
-    let others = stream::unfold(Some(answers), async |answers| {
-        let mut answers = answers?;
-        match answers.next_json().await {
-            Ok(answer) => Some((answer?, Some(answers))),
+    let others = stream::unfold(Some((answers, kind)), async |open| {
+        let (mut answers, kind) = open?;
+        match answers.next_json(&kind).await {
+            Ok(answer) => Some((answer?, Some((answers, kind)))),
             Err(status) => Some((json!({ "error": Problem::from(status).json() }), None)),
         }
     });
@@ -189,10 +199,10 @@ async fn lines(mut answers: Answers) -> Result<Body, Status> {
 }
 
 /// One server-sent event for each answer, with its cursor as the id. An error ends them with the event `error`.
-fn events(answers: Answers) -> impl Stream<Item = Result<String, Status>> {
-    let events = stream::unfold(Some(answers), async |answers| {
-        let mut answers = answers?;
-        let text = match tokio::time::timeout(HEARTBEAT, answers.next_json()).await {
+fn events(answers: Answers, kind: MessageDescriptor) -> impl Stream<Item = Result<String, Status>> {
+    let events = stream::unfold(Some((answers, kind)), async |open| {
+        let (mut answers, kind) = open?;
+        let text = match tokio::time::timeout(HEARTBEAT, answers.next_json(&kind)).await {
             Err(_quiet) => ":\n\n".to_owned(),
             Ok(Ok(answer)) => {
                 let answer = answer?;
@@ -204,7 +214,7 @@ fn events(answers: Answers) -> impl Stream<Item = Result<String, Status>> {
                 return Some((format!("event: error\ndata: {problem}\n\n"), None));
             }
         };
-        Some((text, Some(answers)))
+        Some((text, Some((answers, kind))))
     });
     events.map(Ok)
 }

@@ -3,7 +3,7 @@
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use tonic::{Code, Status};
+use tonic::Status;
 use tonic_types::StatusExt as _;
 
 use super::OPENAPI_PATH;
@@ -96,7 +96,7 @@ impl From<Status> for Problem {
     fn from(status: Status) -> Self {
         let details = status.get_error_details();
         let reason = details.error_info().map_or("INTERNAL", |info| &info.reason);
-        let code = http_status(status.code(), reason);
+        let code = api::http_status(status.code(), reason);
         let mut problem = Self::new(code, reason, status.message().to_owned());
         for fault in details.bad_request().iter().flat_map(|it| &it.field_violations) {
             let field = fault.field.strip_prefix(PARTS).unwrap_or(&fault.field);
@@ -123,28 +123,5 @@ impl IntoResponse for Problem {
             (self.status, [(header::CONTENT_TYPE, CONTENT_TYPE)], body).into_response();
         response.headers_mut().extend(self.header.map(|header| *header));
         response
-    }
-}
-
-/// Only errors that a retry can mend become 408, 429 or 5xx, because HTTP clients retry those by themselves.
-fn http_status(code: Code, reason: &str) -> StatusCode {
-    if matches!(reason, "CALL_TOO_LARGE" | "MESSAGE_TOO_LARGE" | "MESSAGE_OVER_QUOTA") {
-        return StatusCode::PAYLOAD_TOO_LARGE;
-    }
-    match code {
-        Code::InvalidArgument | Code::Cancelled => StatusCode::BAD_REQUEST,
-        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-        Code::PermissionDenied => StatusCode::FORBIDDEN,
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::DeadlineExceeded => StatusCode::REQUEST_TIMEOUT,
-        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
-        Code::OutOfRange => StatusCode::GONE,
-        Code::FailedPrecondition => StatusCode::UNPROCESSABLE_ENTITY,
-        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
-        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        Code::Ok | Code::Unknown | Code::Internal | Code::DataLoss => {
-            StatusCode::INTERNAL_SERVER_ERROR
-        }
     }
 }

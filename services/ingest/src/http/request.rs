@@ -5,9 +5,13 @@ use std::sync::Arc;
 use access::keys::FORWARDED_FOR;
 use access::refusal::Refusal;
 use access::refusal::violations::{Violations, quoted};
-use api::json::{JsonError, read_message};
+use api::json::{JsonError, count_values, read_message, well_formed};
 use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
+use bytes::Bytes;
+use dialects::Weight;
+use prost::Message as _;
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value as Field};
 use serde_json::{Map, Value};
 use tonic::Status;
@@ -46,7 +50,7 @@ pub(super) fn to_grpc(request: Request) -> Result<(&'static Endpoint, Request), 
     }
     let head = Head {
         endpoint,
-        uri: std::mem::replace(&mut parts.uri, Uri::from_static(&endpoint.grpc_path)),
+        uri: parts.uri.clone(),
         idempotency_key: text(&parts.headers, "idempotency-key"),
         last_event_id: text(&parts.headers, "last-event-id"),
         unreadable: Unreadable::default(),
@@ -57,10 +61,18 @@ pub(super) fn to_grpc(request: Request) -> Result<(&'static Endpoint, Request), 
             Exchange::Lines => Framing::Lines,
             Exchange::Objects | Exchange::Events => Framing::Whole,
         },
-        convert: Arc::new(move |body, index| {
-            head.message(&body, index).map_err(|error| head.refusal(error, index))
+        weigh: Arc::new(|body: &Bytes| Weight { bytes: body.len(), entries: count_values(body) }),
+        convert: Arc::new(move |body: Bytes, index, frame: &mut Vec<u8>| {
+            let message = head.message(&body, index).map_err(|error| head.refusal(error, index))?;
+            message.encode(frame).map_err(|error| Status::internal(error.to_string()))
         }),
     });
+    address_to(&mut parts, &endpoint.grpc_path);
+    Ok((endpoint, Request::from_parts(parts, body)))
+}
+
+/// Turns the head of a request into that of the gRPC call at `path`.
+pub(super) fn address_to(parts: &mut Parts, path: &'static str) {
     let forwarded = FORWARDED.into_iter().filter_map(|name| {
         let value = parts.headers.remove(&name)?;
         Some((name, value))
@@ -68,7 +80,7 @@ pub(super) fn to_grpc(request: Request) -> Result<(&'static Endpoint, Request), 
     let content_type = (header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     parts.headers = forwarded.chain([content_type]).collect();
     parts.method = Method::POST;
-    Ok((endpoint, Request::from_parts(parts, body)))
+    parts.uri = Uri::from_static(path);
 }
 
 /// The value of a header, unless it is empty.
@@ -233,27 +245,6 @@ fn parse(body: &[u8]) -> Result<Object, JsonError> {
     Err(JsonError { field, problem })
 }
 
-/// Replaces each unpaired surrogate in `json` by U+FFFD. A string that was cut inside an emoji has one, which JSON's
-/// grammar allows (RFC 8259 section 8.2).
-fn well_formed(json: &[u8]) -> Vec<u8> {
-    const ESCAPE: usize = r"\ufffd".len();
-    let unit = |at: usize| {
-        let digits = json.get(at..at + ESCAPE)?.strip_prefix(br"\u")?;
-        u16::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
-    };
-    let (mut mended, mut at) = (json.to_vec(), 0);
-    while let Some(found) = json.get(at..).and_then(|rest| memchr::memchr(b'\\', rest)) {
-        at += found;
-        match (unit(at), unit(at + ESCAPE)) {
-            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => at += ESCAPE,
-            (Some(0xd800..0xe000), _) => mended[at..at + ESCAPE].copy_from_slice(br"\ufffd"),
-            _ => {}
-        }
-        at += 2;
-    }
-    mended
-}
-
 /// Moves the fields of an object `tenant` to the top level, where the path puts the name. The standard mapping of
 /// protobuf writes a request so.
 fn inline_tenant(object: &mut Object) -> Result<(), JsonError> {
@@ -313,7 +304,9 @@ mod tests {
         let request = Request::get(uri).body(Body::empty()).unwrap();
         let (_, call) = to_grpc(request).ok().unwrap();
         let convert = &call.extensions().get::<JsonBody>().unwrap().convert;
-        let read: SearchRequest = convert("".into(), 0).unwrap().transcode_to().unwrap();
+        let mut wire = Vec::new();
+        convert("".into(), 0, &mut wire).unwrap();
+        let read = SearchRequest::decode(&wire[..]).unwrap();
         assert_eq!(read.tags, ["company=Smith, Inc.", "a=1,2"]);
         let statuses: Vec<LogStatus> = read.statuses().collect();
         assert_eq!(statuses, [LogStatus::Bounced, LogStatus::Opened]);

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::keys::AwsKeys;
 use anyhow::{Context as _, bail};
 use control::{DomainDeps, SuppressionDeps};
 use futures_util::FutureExt as _;
@@ -192,6 +193,7 @@ pub(crate) async fn api(
         has_log: config.message_log.is_some(),
         clock: Arc::new(SystemClock),
         links: config.feedback.tracking_url.clone().zip(link_keys(config, &[])?),
+        aws_keys: aws_keys(config)?,
         suppressions: suppressions.clone(),
         health: observed.health.of("ingest"),
         metrics: observed.metrics.clone(),
@@ -277,6 +279,16 @@ pub(crate) fn link_keys(config: &Config, former: &[PathBuf]) -> anyhow::Result<O
     let sealer = config.domains.sealer()?.context(context)?;
     let (current, former) = derived_keys(&sealer, former, "tracked links")?;
     Ok(Some(LinkKeys::new(&current, &former)))
+}
+
+/// The keys from which the AWS credentials of API keys derive. `None` if there is no secret.
+fn aws_keys(config: &Config) -> anyhow::Result<Option<AwsKeys>> {
+    let Some(sealer) = config.domains.sealer()? else {
+        return Ok(None);
+    };
+    let (ids, _) = derived_keys(&sealer, &[], "AWS access key ids")?;
+    let (secrets, _) = derived_keys(&sealer, &[], "AWS secret access keys")?;
+    Ok(Some(AwsKeys::new(&ids, &secrets)))
 }
 
 /// The key for `purpose` that derives from the current secret, and those from the secrets in the files `former`.

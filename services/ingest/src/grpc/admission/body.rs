@@ -271,7 +271,7 @@ impl BodyReader {
 }
 
 /// How long `length` bytes may take to arrive.
-fn read_timeout(length: usize) -> Duration {
+pub(crate) fn read_timeout(length: usize) -> Duration {
     READ_TIMEOUT + Duration::from_secs((length / MIN_BYTES_PER_SECOND) as u64)
 }
 
@@ -287,7 +287,7 @@ fn cut_off() -> Status {
     status(Code::InvalidArgument, "CALL_CUT_OFF", problem)
 }
 
-fn too_slow() -> Status {
+pub(crate) fn too_slow() -> Status {
     let problem = "the message took too long to arrive, and nothing was queued for it; send it again over a faster connection";
     status(Code::DeadlineExceeded, "CALL_TOO_SLOW", problem)
 }

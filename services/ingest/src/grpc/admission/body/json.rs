@@ -1,4 +1,4 @@
-//! Reads the messages of a call whose body is JSON. Each is charged before it is read, and again before it is parsed.
+//! Reads the messages of a call whose body is JSON or a form. Each is charged before it is read, and again before it is parsed.
 
 use std::sync::Arc;
 
@@ -6,8 +6,7 @@ use access::memory::{Permit, or_busy};
 use access::refusal::violations::status;
 use axum::body::HttpBody as _;
 use bytes::{Buf as _, Bytes, BytesMut};
-use prost::Message as _;
-use prost_reflect::DynamicMessage;
+use dialects::Weight;
 use tonic::{Code, Status};
 
 use super::super::entries::MAX_ENTRIES;
@@ -17,16 +16,17 @@ use super::{BodyReader, FRAME_HEADER, Messages, framed, read_timeout, too_slow};
 const SMALL_BYTES: usize = 64 << 10;
 /// The factor by which the charge for a text of unknown length grows.
 const GROWTH: usize = 8;
-/// A parsed object takes as much memory as this many other entries.
-const ENTRIES_PER_OBJECT: usize = 3;
 
-/// Converts one JSON text to the request. Its second argument counts the texts of the call, from 0.
-type Convert = dyn Fn(Bytes, usize) -> Result<DynamicMessage, Status> + Send + Sync;
+/// Converts one text to the request, and appends its encoding to the buffer. The number counts the texts of the call, from 0.
+type Convert = dyn Fn(Bytes, usize, &mut Vec<u8>) -> Result<(), Status> + Send + Sync;
+/// Tells how much memory converting a text takes.
+type Weigh = dyn Fn(&Bytes) -> Weight + Send + Sync;
 
-/// A request extension that says how to read a body in JSON.
+/// A request extension that says how to read a body in JSON, or in the form of a dialect.
 #[derive(Clone)]
 pub(crate) struct JsonBody {
     pub(crate) framing: Framing,
+    pub(crate) weigh: Arc<Weigh>,
     pub(crate) convert: Arc<Convert>,
 }
 
@@ -124,8 +124,9 @@ impl Messages {
 impl BodyReader {
     /// Counts the entries of `text`, acquires memory for them, and only then parses it.
     async fn convert(&self, text: Bytes, json: JsonBody, index: usize) -> Result<Bytes, Status> {
-        let (length, counted) = (text.len(), text.clone());
-        let entries = self.compute(length, move || entries(&counted)).await?;
+        let (weigh, counted) = (Arc::clone(&json.weigh), text.clone());
+        let weight = self.compute(text.len(), move || weigh(&counted)).await?;
+        let Weight { bytes: length, entries } = weight;
         if entries > MAX_ENTRIES {
             let problem = format!("the call has more than {MAX_ENTRIES} values; split it");
             return Err(status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem));
@@ -138,10 +139,8 @@ impl BodyReader {
         };
         // The permit moves with the work, which goes on if the client leaves.
         let convert = move || {
-            let message = (json.convert)(text, index)?;
             let mut frame = vec![0; FRAME_HEADER];
-            let encoded = message.encode(&mut frame);
-            encoded.map_err(|error| Status::internal(error.to_string()))?;
+            (json.convert)(text, index, &mut frame)?;
             Ok::<_, Status>((framed(frame), permit))
         };
         let (frame, permit) = self.compute(length, convert).await??;
@@ -161,42 +160,3 @@ impl BodyReader {
     }
 }
 
-/// Counts the values in a JSON text, without parsing it. An object counts as [`ENTRIES_PER_OBJECT`].
-fn entries(mut text: &[u8]) -> usize {
-    let mut entries = 0;
-    while let [first, rest @ ..] = text
-        && entries <= MAX_ENTRIES
-    {
-        text = rest;
-        match first {
-            b',' | b'[' => entries += 1,
-            b'{' => entries += ENTRIES_PER_OBJECT,
-            b'"' => text = after_string(text),
-            _ => {}
-        }
-    }
-    entries
-}
-
-/// What follows the closing quote of a string.
-fn after_string(mut text: &[u8]) -> &[u8] {
-    while let Some(at) = memchr::memchr2(b'"', b'\\', text) {
-        if text[at] == b'"' {
-            return &text[at + 1..];
-        }
-        text = text.get(at + 2..).unwrap_or_default();
-    }
-    &[]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn values_are_counted_and_the_content_of_strings_is_not() {
-        assert_eq!(entries(br#"[0,0,[],{}]"#), 5 + ENTRIES_PER_OBJECT);
-        assert_eq!(entries(br#"["{,[\",{","\\",0]"#), 3);
-        assert_eq!(entries(br#"["cut off \"#), 1);
-    }
-}
