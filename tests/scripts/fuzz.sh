@@ -9,7 +9,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 export PATH="$PWD/.tools/bin:$PATH"
 
-for target in ${FUZZ_TARGETS:-replies commands contents canonical seven_bit dmarc reports refusals tokens links mta_sts}; do
+for target in ${FUZZ_TARGETS:-replies commands contents canonical seven_bit dmarc reports refusals tokens links mta_sts forms dialects signatures}; do
     echo "$target"
     mkdir -p "fuzz/corpus/$target"
     cargo +nightly fuzz run --fuzz-dir fuzz --sanitizer none --no-trace-compares "$target" -- -dict="fuzz/dictionaries/$target.dict" \

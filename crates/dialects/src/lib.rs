@@ -1,8 +1,26 @@
 //! The APIs of Resend, Mailgun, SES and SendGrid, as translations of our own (ADR 81).
 //!
-//! Does no I/O, and has no rules of its own.
+//! A [`Dialect`] turns the head of an HTTP request into a [`Call`] of our API, and an [`Error`] into the vendor's shape.
+//! The call converts the body, and later the answer. Never does I/O, knows a key or limits a tenant.
+//!
+//! Invariant: every field of a request is translated, ignored by name, or refused by name.
+
+mod call;
+mod dialect;
+mod error;
+mod form;
+#[cfg(any(test, fuzzing))]
+mod fuzz;
+mod json;
+mod mail;
 
 pub mod mailgun;
 pub mod resend;
 pub mod sendgrid;
 pub mod ses;
+
+pub use call::{Answer, Batch, Call, Weight};
+pub use dialect::Dialect;
+pub use error::Error;
+#[cfg(fuzzing)]
+pub use fuzz::{fuzz_forms, fuzz_requests, fuzz_signatures};

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::uri::Scheme;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -19,10 +20,11 @@ use model::Tenant;
 use parking_lot::Mutex;
 use runtime::{Shutdown, Tasks};
 use rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 use tonic::codegen::Service as _;
 
 use super::optional_tls;
@@ -261,15 +263,19 @@ fn max_connections(memory: usize) -> usize {
 
 /// Serves one connection until it is closed, idle or evicted, or until shutdown.
 async fn serve_one(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    stream: Either<TlsStream<TcpStream>, TcpStream>,
     client: IpAddr,
     peer: &Arc<Peer>,
     routes: Router,
     shutdown: &Shutdown,
 ) {
+    let is_encrypted = matches!(stream, Either::Left(_));
     let service = service_fn(|mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(Arc::clone(peer));
         request.extensions_mut().insert(client);
+        if is_encrypted {
+            request.extensions_mut().insert(Scheme::HTTPS);
+        }
         routes.clone().call(request)
     });
     let server = server();

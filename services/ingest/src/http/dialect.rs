@@ -9,12 +9,12 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header;
+use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
-use dialects::{Batch, Call, Dialect, Error};
+use dialects::{Answer, Batch, Call, Dialect, Error};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
-use uuid::Uuid;
 
 use super::answer::Answers;
 use super::request::address_to;
@@ -29,41 +29,58 @@ pub(super) async fn serve(
     signatures: &Signatures,
     request: Request,
 ) -> Response {
-    let id = Uuid::now_v7().to_string();
-    let peer = request.extensions().get::<Arc<Peer>>().cloned();
-    let answered = match to_grpc(dialect, signatures, request).await {
-        Ok((translation, request)) => answer(&translation, call(grpc, request).await, &id).await,
-        Err(error) => {
+    let uri = request.uri().clone();
+    let answered = answer(dialect, grpc, signatures, request).await;
+    answered.unwrap_or_else(|error| dialect.refuse(&uri, &error).map(Body::from))
+}
+
+/// Makes the call. For a list, goes on until a page has something to show.
+async fn answer(
+    dialect: Dialect,
+    grpc: Router,
+    signatures: &Signatures,
+    request: Request,
+) -> Result<Response, Error> {
+    let (mut head, mut body) = request.into_parts();
+    let peer = head.extensions.get::<Arc<Peer>>().cloned();
+    loop {
+        let translated = to_grpc(dialect, signatures, head.clone(), body).await;
+        if let (Err(_), Some(peer)) = (&translated, &peer) {
             // Admission has not seen this request, so it has not charged the connection for it.
-            peer.inspect(|peer| peer.was_refused());
-            Err(error)
+            peer.was_refused();
         }
-    };
-    answered.unwrap_or_else(|error| dialect.refuse(&error, &id).map(Body::from))
+        let (translation, request) = translated?;
+        let mut answers = Answers::of(call(grpc.clone(), request).await).map_err(refused)?;
+        match translation.answer(answers.merged().await.map_err(refused)?)? {
+            Answer::Done(response) => return Ok(response.map(|text| answers.into_text(text))),
+            Answer::ReadOn(next) => (head.uri, body) = (next, Body::empty()),
+        }
+    }
 }
 
 /// Builds the gRPC call. Only a signed body is read here: admission reads all others.
 async fn to_grpc(
     dialect: Dialect,
     signatures: &Signatures,
-    request: Request,
+    mut head: Parts,
+    mut body: Body,
 ) -> Result<(Arc<Call>, Request), Error> {
-    let (mut parts, mut body) = request.into_parts();
     let mut signed = Bytes::new();
     if dialect.is_signed() {
-        signed = signatures.prove(&mut parts, body).await?;
+        signed = signatures.prove(&mut head, body).await?;
         body = signed.clone().into();
     }
-    let translation = Arc::new(dialect.translate(&parts, &signed, signatures.max_bytes)?);
-    let key = dialect.authorization(&parts.headers)?;
-    address_to(&mut parts, translation.rpc());
-    parts.headers.remove(header::AUTHORIZATION);
-    parts.headers.extend(key.map(|key| (header::AUTHORIZATION, key)));
+    let (max_bytes, now) = (signatures.max_bytes, signatures.clock.now());
+    let translation = Arc::new(dialect.translate(&head, &signed, max_bytes, now)?);
+    let key = dialect.authorization(&head.headers);
+    address_to(&mut head, translation.rpc());
+    head.headers.remove(header::AUTHORIZATION);
+    head.headers.extend(key.map(|key| (header::AUTHORIZATION, key)));
     if translation.batch() == Batch::AllOrNothing {
-        parts.extensions.insert(CheckFirst);
+        head.extensions.insert(CheckFirst);
     }
     let (weighing, converting) = (Arc::clone(&translation), Arc::clone(&translation));
-    parts.extensions.insert(JsonBody {
+    head.extensions.insert(JsonBody {
         framing: Framing::Whole,
         weigh: Arc::new(move |body: &Bytes| weighing.weigh(body)),
         convert: Arc::new(move |body: Bytes, _, frame: &mut Vec<u8>| {
@@ -71,13 +88,7 @@ async fn to_grpc(
             converted.map_err(|error| status(Code::InvalidArgument, &error.reason, &error.message))
         }),
     });
-    Ok((translation, Request::from_parts(parts, body)))
-}
-
-async fn answer(translation: &Call, answer: Response, id: &str) -> Result<Response, Error> {
-    let mut answers = Answers::of(answer).map_err(refused)?;
-    let message = answers.merged().await.map_err(refused)?;
-    Ok(translation.answer(message, id)?.map(|text| answers.into_text(text)))
+    Ok((translation, Request::from_parts(head, body)))
 }
 
 pub(super) fn refused(status: impl Into<Status>) -> Error {

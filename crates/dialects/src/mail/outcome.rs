@@ -1,0 +1,88 @@
+//! Reads the results of submitted mail for vendors whose answers have no list of recipients.
+//!
+//! A suppressed recipient is a success, and then an event. Any other refusal of a recipient fails the request.
+
+use api::v1::submit_result::Outcome;
+use api::v1::{SubmitBatchResponse, SubmitResponse, SubmitResult};
+use http::Response;
+
+use crate::call::{add_header, internal};
+use crate::error::quoted;
+use crate::{Answer, Error};
+
+/// The header for each warning of our API. The vendors' answers have no field for them.
+const WARNING: &str = "postrider-warning";
+const MAX_WARNINGS: usize = 3;
+
+/// The answer for one message, if all its recipients are accepted.
+pub(crate) fn accepted(result: SubmitResult) -> Result<SubmitResponse, Error> {
+    let accepted = match result.outcome.ok_or_else(|| internal("a message has no result"))? {
+        Outcome::Accepted(accepted) => accepted,
+        Outcome::Refused(error) => return Err(error.into()),
+    };
+    let errors = accepted.recipients.iter().filter_map(|one| Some((one, one.error.clone()?)));
+    let errors = errors.filter(|(_, error)| error.reason != "SUPPRESSED");
+    let errors = Vec::from_iter(errors.map(|(one, error)| (&one.recipient, Error::from(error))));
+    // A client must learn that a retry can help.
+    let Some((recipient, error)) = errors.iter().min_by_key(|(_, error)| !is_temporary(error)) else {
+        return Ok(accepted);
+    };
+    let message = format!(
+        "{} of {} recipients were refused, and the others were accepted as message {}. A retry without an idempotency \
+         key sends them the mail again. {}: {}",
+        errors.len(),
+        accepted.recipients.len(),
+        accepted.message_id,
+        quoted(recipient),
+        error.message
+    );
+    Err(Error { message, ..error.clone() })
+}
+
+/// The answers for all messages, if all are accepted. There is at least one.
+pub(crate) fn all_accepted(batch: SubmitBatchResponse) -> Result<Vec<SubmitResponse>, Error> {
+    let (mut sent, mut errors) = (Vec::new(), Vec::new());
+    for (number, result) in (1..).zip(batch.results) {
+        match accepted(result) {
+            Ok(one) => sent.push(one),
+            Err(error) => errors.push((number, error)),
+        }
+    }
+    match errors.iter().min_by_key(|(_, error)| !is_temporary(error)) {
+        None if sent.is_empty() => Err(internal("the call has no result")),
+        None => Ok(sent),
+        Some((_, error)) if sent.is_empty() => Err(error.clone()),
+        Some((_, error)) => {
+            let numbers = Vec::from_iter(errors.iter().map(|(number, _)| u32::to_string(number)));
+            let message = format!(
+                "{}; the messages with the numbers {} were refused, and the other {} were accepted",
+                error.message,
+                numbers.join(", "),
+                sent.len()
+            );
+            Err(Error { message, ..error.clone() })
+        }
+    }
+}
+
+/// Answers with the `response` for the first message, if all are accepted.
+pub(crate) fn answer(
+    batch: SubmitBatchResponse,
+    response: impl FnOnce(&SubmitResponse) -> Response<String>,
+) -> Result<Answer, Error> {
+    let sent = all_accepted(batch)?;
+    Ok(with_warnings(response(&sent[0]), &sent))
+}
+
+/// Adds the first warnings about the messages that were `sent`.
+pub(crate) fn with_warnings(mut response: Response<String>, sent: &[SubmitResponse]) -> Answer {
+    for warning in sent.iter().flat_map(|one| &one.warnings).take(MAX_WARNINGS) {
+        let ascii = warning.replace(|c: char| !matches!(c, ' '..='~'), "?");
+        add_header(&mut response, WARNING, &ascii);
+    }
+    Answer::Done(response)
+}
+
+fn is_temporary(error: &Error) -> bool {
+    error.status.is_server_error() || error.status == http::StatusCode::TOO_MANY_REQUESTS
+}

@@ -1,0 +1,173 @@
+//! Translates the form of a message.
+
+use api::json::count_values;
+use api::v1::submit_request::Content;
+use api::v1::{Attachment, MessageParts, SubmitRequest};
+use bytes::Bytes;
+use memchr::memchr_iter;
+
+use super::options::{HEADER_PREFIX, Options};
+use super::variables::{self, VARIABLES};
+use crate::form::{Entry, Form};
+use crate::mail::{add_field, begins_with, idempotency_key, recipient, take_options};
+use crate::{Error, Weight};
+
+/// The label of all mail from Ghost, and the variable with the id of its newsletter.
+const GHOST_LABEL: &str = "ghost-email";
+const GHOST_NEWSLETTER: &str = "email-id";
+
+/// How a form has its message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    /// In fields such as `subject` and `html`.
+    Parts,
+    /// Complete, in the field `message`.
+    Mime,
+}
+
+/// The fields of a form that were read so far.
+#[derive(Default)]
+struct Message {
+    parts: MessageParts,
+    mime: Bytes,
+    options: Options,
+    variables: Option<Bytes>,
+}
+
+/// Counts the fields, the addresses in them, and the values of those that are JSON.
+pub(super) fn weigh(form: &Form, body: &Bytes) -> Weight {
+    let count = |entry: Entry| match field_name(&entry.name) {
+        "to" | "cc" | "bcc" => 1 + memchr_iter(b',', &entry.value).count(),
+        // Each variable is also the name of a placeholder, in three places.
+        VARIABLES => 2 * count_values(&entry.value),
+        _ => 0,
+    };
+    let entries = form.entries(body).flatten().map(|entry| 1 + count(entry)).sum();
+    Weight { bytes: body.len(), entries }
+}
+
+pub(super) fn read(form: &Form, body: &Bytes, format: Format) -> Result<SubmitRequest, Error> {
+    let mut message = Message::default();
+    for entry in form.entries(body) {
+        let entry = entry?;
+        if !entry.value.is_empty() || !entry.filename.is_empty() {
+            message.add(entry, format)?;
+        }
+    }
+    match format {
+        Format::Parts => message.in_parts(),
+        Format::Mime => message.in_mime(),
+    }
+}
+
+impl Message {
+    fn add(&mut self, entry: Entry, format: Format) -> Result<(), Error> {
+        let (name, parts) = (field_name(&entry.name), &mut self.parts);
+        match (name, name.split_once(':')) {
+            ("to", _) => parts.to.extend(addresses(name, &entry.text()?)?),
+            ("cc", _) => parts.cc.extend(addresses(name, &entry.text()?)?),
+            ("bcc", _) => parts.bcc.extend(addresses(name, &entry.text()?)?),
+            ("template", _) | (_, Some(("t", _))) => return Err(Error::template(name)),
+            (_, Some(("o", _))) => self.options.set(name, &entry.text()?)?,
+            (_, Some(("v", _))) => self.options.set_variable(&entry.name[2..], entry.text()?),
+            (_, Some(("h", field))) if begins_with(field.as_bytes(), HEADER_PREFIX) => {
+                self.options.set_by_field(field, &entry.text()?)?;
+            }
+            ("message", _) if format == Format::Mime => self.mime = entry.value,
+            _ if format == Format::Mime => {
+                let problem = "is not supported with a MIME message; use /messages for it";
+                return Err(Error::invalid(name, problem));
+            }
+            (_, Some(("h", field))) => {
+                add_field(parts, field.to_owned(), variables::without_opt_outs(field, entry.text()?));
+            }
+            ("from", _) => set_once(&mut parts.from, &entry)?,
+            ("subject", _) => set_once(&mut parts.subject, &entry)?,
+            ("text", _) => set_once(&mut parts.text, &entry)?,
+            ("html", _) => set_once(&mut parts.html, &entry)?,
+            ("attachment" | "inline", _) => parts.attachments.push(Attachment {
+                content_id: if name == "inline" { entry.filename.clone() } else { String::new() },
+                filename: entry.filename,
+                content_type: entry.content_type,
+                content: entry.value,
+            }),
+            (VARIABLES, _) if self.variables.is_none() => self.variables = Some(entry.value),
+            (VARIABLES, _) => return Err(given_twice(name)),
+            _ => return Err(Error::unsupported(name)),
+        }
+        Ok(())
+    }
+
+    fn in_parts(self) -> Result<SubmitRequest, Error> {
+        let Self { mut parts, options, variables, .. } = self;
+        let mut request = options.into_request();
+        request.idempotency_key = ghost_key(&request, &parts).unwrap_or_default();
+        variables::personalize(&mut request, &mut parts, variables.as_deref())?;
+        Ok(SubmitRequest { content: Some(Content::Parts(parts)), ..request })
+    }
+
+    fn in_mime(mut self) -> Result<SubmitRequest, Error> {
+        let (fields, raw) = take_options(&self.mime, HEADER_PREFIX)?;
+        for field in fields {
+            self.options.set_by_field(&field.name, &field.value)?;
+        }
+        Ok(SubmitRequest {
+            recipients: [self.parts.to, self.parts.cc, self.parts.bcc].concat(),
+            content: Some(Content::Raw(raw)),
+            ..self.options.into_request()
+        })
+    }
+}
+
+/// The name of a field without the `[]` or `[0]` that PHP and Ruby add to the items of a list.
+fn field_name(name: &str) -> &str {
+    let indexed = name.strip_suffix(']').and_then(|name| name.rsplit_once('['));
+    let indexed = indexed.filter(|(_, index)| index.bytes().all(|digit| digit.is_ascii_digit()));
+    indexed.map_or(name, |(name, _)| name)
+}
+
+fn set_once(field: &mut String, entry: &Entry) -> Result<(), Error> {
+    if !field.is_empty() && field.as_bytes() != entry.value {
+        return Err(given_twice(&entry.name));
+    }
+    *field = entry.text()?;
+    Ok(())
+}
+
+fn given_twice(name: &str) -> Error {
+    Error::invalid(name, "is given twice; give it once")
+}
+
+/// Splits `text` at the commas between addresses. A comma in a name needs no quotes: `Lee, Ann <ann@example.com>`.
+fn addresses(field: &str, text: &str) -> Result<Vec<String>, Error> {
+    let (mut found, mut start) = (Vec::new(), 0);
+    let (mut closing, mut is_escaped, mut has_address) = (None, false, false);
+    for (at, c) in text.char_indices() {
+        match (closing, c) {
+            _ if is_escaped => is_escaped = false,
+            (Some(_), '\\') => is_escaped = true,
+            (Some(end), _) if c == end => closing = None,
+            (None, '"') => closing = Some('"'),
+            (None, '(') => closing = Some(')'),
+            (None, '@') => has_address = true,
+            (None, ',') if has_address => {
+                found.push(&text[start..at]);
+                (start, has_address) = (at + 1, false);
+            }
+            _ => {}
+        }
+    }
+    found.push(&text[start..]);
+    let found = found.into_iter().map(|one| one.trim_matches(|c: char| c == ',' || c.is_whitespace()));
+    found.filter(|one| !one.is_empty()).map(|one| recipient(field, one.to_owned())).collect()
+}
+
+/// Ghost repeats a batch of a newsletter until it gets an answer, and has no idempotency key. The sender is part of
+/// this one, so that a batch can be tried again after its sender was corrected.
+fn ghost_key(request: &SubmitRequest, parts: &MessageParts) -> Option<String> {
+    request.tags.get(GHOST_LABEL)?;
+    let mut recipients = Vec::from_iter(&parts.to);
+    recipients.sort_unstable();
+    let all = [request.tags.get(GHOST_NEWSLETTER)?, &parts.from].into_iter().chain(recipients);
+    Some(idempotency_key("ghost", all.map(String::as_bytes)))
+}

@@ -1,0 +1,73 @@
+//! Translates one of Resend's emails.
+
+use api::v1::submit_request::Content;
+use api::v1::{Attachment, MessageParts, SubmitRequest};
+use model::Timestamp;
+
+use crate::Error;
+use crate::json::Field;
+use crate::mail::{add_field, add_metadata, recipients};
+
+pub(super) fn message(field: Field) -> Result<SubmitRequest, Error> {
+    let mut email = field.object()?;
+    email.refuse("template", Error::template)?;
+    let mut parts = MessageParts {
+        from: email.text("from")?,
+        to: recipients(email.take("to"))?,
+        cc: recipients(email.take("cc"))?,
+        bcc: recipients(email.take("bcc"))?,
+        reply_to: email.take("reply_to").list(Field::text)?,
+        subject: email.text("subject")?,
+        text: email.text("text")?,
+        html: email.text("html")?,
+        attachments: email.take("attachments").list(attachment)?,
+        headers: Vec::new(),
+    };
+    for (name, value) in email.take("headers").pairs()? {
+        add_field(&mut parts, name, value);
+    }
+    let mut request = SubmitRequest {
+        content: Some(Content::Parts(parts)),
+        send_at: time(email.take("scheduled_at"))?,
+        ..SubmitRequest::default()
+    };
+    for (name, value) in email.take("tags").list(tag)? {
+        add_metadata(&mut request.tags, name, value);
+    }
+    email.finish(request)
+}
+
+fn attachment(field: Field) -> Result<Attachment, Error> {
+    let mut file = field.object()?;
+    file.refuse("path", |field| {
+        Error::invalid(field, "Postrider fetches no files; send the file in content")
+    })?;
+    let mut content = file.take("content");
+    // Node writes a Buffer as an object.
+    if content.value["type"] == "Buffer" {
+        content = content.object()?.take("data");
+    }
+    let ids = [file.text("content_id")?, file.text("inline_content_id")?];
+    let attachment = Attachment {
+        filename: file.text("filename")?,
+        content_type: file.text("content_type")?,
+        content: content.bytes()?,
+        content_id: ids.into_iter().find(|id| !id.is_empty()).unwrap_or_default(),
+    };
+    file.finish(attachment)
+}
+
+fn tag(field: Field) -> Result<(String, String), Error> {
+    let mut tag = field.object()?;
+    let pair = (tag.text("name")?, tag.text("value")?);
+    tag.finish(pair)
+}
+
+fn time(field: Field) -> Result<Option<prost_types::Timestamp>, Error> {
+    if !field.is_set() {
+        return Ok(None);
+    }
+    let time = field.value.as_str().and_then(|text| text.parse::<Timestamp>().ok());
+    let problem = "must be a time such as 2026-12-24T18:00:00Z; Postrider does not read times in words";
+    Ok(Some(api::timestamp_to_wire(time.ok_or_else(|| field.invalid(problem))?)))
+}

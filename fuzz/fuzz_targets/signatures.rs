@@ -1,0 +1,4 @@
+//! AWS signatures.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| dialects::fuzz_signatures(input));
