@@ -14,6 +14,7 @@ mod fuzz;
 mod json;
 mod mail;
 
+pub mod event;
 pub mod mailgun;
 pub mod resend;
 pub mod sendgrid;

@@ -6,6 +6,7 @@ pub mod event;
 mod list;
 mod message;
 mod options;
+pub mod signature;
 mod variables;
 
 use api::v1::{RemoveSuppressionRequest, RemoveSuppressionResponse, SuppressionReason};

@@ -3,6 +3,7 @@
 mod copies;
 pub mod event;
 mod message;
+pub mod signature;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
