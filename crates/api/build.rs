@@ -24,6 +24,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let all = protox::compile(public.iter().chain(&internal), [root])?;
     tonic_prost_build::configure()
         .bytes(".")
+        // Sorted, so that equal requests have equal bytes for their idempotency key.
+        .btree_map(".postrider.v1.Personalization")
+        .btree_map(".postrider.v1.SubmitRequest.default_values")
         // These hold private keys and passwords.
         .skip_debug([
             ".postrider.v1.DkimOptions",

@@ -92,6 +92,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         body: Some(body),
         body_size: job.body_size,
         is_tracked: job.is_tracked,
+        values: job.values.clone(),
         postponed_for: postponed_for.into(),
         packing: packing.into(),
         wants_bounce_mail: job.wants_bounce_mail,
@@ -163,6 +164,7 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         packing,
         body_size: wire.body_size,
         is_tracked: wire.is_tracked,
+        values: wire.values,
         postponed_for,
     })
 }
@@ -237,6 +239,7 @@ mod tests {
             recipient_header: Bytes::new(),
             body_size: body.len() as u64,
             is_tracked: true,
+            values: vec![Bytes::new(), Bytes::from_static(b"Ann")],
             postponed_for: Some(Postponement::FirstPortion),
             body: Body::Inline(body),
             packing: Packing::Plain,

@@ -1,7 +1,7 @@
 //! Changes how a message is encoded, and not what it says.
 //!
-//! [`with_crlf`] normalises line ends. [`fit_lines`] repairs long lines and NUL bytes. [`rewrite_html`] lets its caller
-//! replace the HTML parts.
+//! [`with_crlf`] normalises line ends. [`fit_lines`] repairs long lines and NUL bytes. [`rewrite_text`] lets its caller
+//! replace the text and the HTML, and leave gaps in them for [`fill_gaps`].
 //!
 //! [`to_seven_bit`] converts 8-bit bodies to 7 bits, for servers without 8BITMIME (RFC 6152 section 3).
 //! Text becomes quoted-printable. Everything else, and text that is mostly not ASCII, becomes base64. Parts in ASCII
@@ -14,21 +14,23 @@
 //! 2.1), so 8-bit content in them is an obstacle.
 
 mod encoding;
+mod gaps;
 mod header;
-mod html;
 mod line_ends;
 mod long_lines;
 mod multipart;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use std::borrow::Cow;
 
 use encoding::Encoding;
+pub use gaps::{GappedText, escape_html, fill_gaps, size_in_gap};
 use header::{Fields, MediaType};
-pub use html::rewrite_html;
 pub use line_ends::with_crlf;
 pub use long_lines::{LINE_LIMIT, fit_lines};
+pub use text::{TextPart, rewrite_html, rewrite_text};
 
 /// The maximum nesting depth of parts.
 const DEPTH_LIMIT: usize = 32;

@@ -9,6 +9,7 @@ pub(crate) mod fuzz;
 mod tests;
 
 use std::collections::HashSet;
+use std::ops::Range;
 
 use html5gum::{Token, Tokenizer};
 use memchr::{memchr2, memmem};
@@ -48,6 +49,30 @@ const SAFE_CHARSETS: [&str; 16] = [
     "tis-620",
 ];
 
+/// The most bytes that a tracked URL takes in a message, for the longest target, host name, tenant and campaign.
+pub const MAX_URL_BYTES: usize = 2700;
+
+/// A change of one place in a document.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Edit {
+    /// This text replaces it.
+    Write(String),
+    /// It is the value of an `href` that differs for each recipient. Pass each one to [`Rewriter::link`].
+    Later {
+        /// The quotation mark around the value.
+        quote: Option<u8>,
+    },
+}
+
+impl Edit {
+    fn text(&self) -> &str {
+        match self {
+            Self::Write(text) => text,
+            Self::Later { .. } => "",
+        }
+    }
+}
+
 /// Rewrites the HTML parts of one message.
 pub struct Rewriter {
     base: BaseUrl,
@@ -84,59 +109,98 @@ impl Rewriter {
     /// Returns `html` with tracked links and the pixel, as far as the settings ask for them. `charset` is in lower case,
     /// and may be empty. `None` if there is nothing to change, or if that is not safe.
     pub fn rewrite(&mut self, html: &[u8], charset: &str) -> Option<Vec<u8>> {
-        if !is_safe(html, charset) {
+        let edits = self.edits(html, charset, |_| false);
+        if edits.is_empty() {
             return None;
         }
-        let document = scan(html)?;
-        let mut edits = Vec::new();
-        for anchor in document.anchors.iter().filter(|_| self.settings.clicks) {
-            if self.links_left == 0 {
-                break;
-            }
-            if let Some(target) = self.target(html, anchor, charset) {
-                edits.push((anchor.href.clone(), self.url(&target)));
-                self.links_left -= 1;
-            }
-        }
-        if self.settings.opens {
-            let urls: usize = edits.iter().map(|(_, url)| url.len()).sum();
-            let is_long = html.len() + urls > LONG_HTML_BYTES;
-            let start = document.start_of_body.filter(|_| is_long);
-            let at = start.or(document.end_of_body).unwrap_or(html.len());
-            edits.insert(
-                edits.partition_point(|(place, _)| place.start < at),
-                (at..at, self.pixel()),
-            );
-        }
-        let added: usize = edits.iter().map(|(_, text)| text.len()).sum();
-        if added == 0 {
-            return None;
-        }
+        let added: usize = edits.iter().map(|(_, edit)| edit.text().len()).sum();
         let (mut out, mut copied) = (Vec::with_capacity(html.len() + added), 0);
-        for (place, text) in edits {
+        for (place, edit) in edits {
             out.extend_from_slice(&html[copied..place.start]);
-            out.extend_from_slice(text.as_bytes());
+            out.extend_from_slice(edit.text().as_bytes());
             copied = place.end;
         }
         out.extend_from_slice(&html[copied..]);
         Some(out)
     }
 
+    /// The changes that [`rewrite`](Self::rewrite) makes, in order. `varies` tells whether a place in `html` differs for
+    /// each recipient.
+    pub fn edits(
+        &mut self,
+        html: &[u8],
+        charset: &str,
+        varies: impl Fn(&Range<usize>) -> bool,
+    ) -> Vec<(Range<usize>, Edit)> {
+        let mut edits = Vec::new();
+        let Some(document) = is_safe(html, charset).then(|| scan(html)).flatten() else {
+            return edits;
+        };
+        for anchor in document.anchors.iter().filter(|_| self.settings.clicks) {
+            if self.links_left == 0 {
+                break;
+            }
+            let (value, quote) = (&html[anchor.href.clone()], quote(html, anchor));
+            let edit = match varies(&anchor.href) {
+                _ if says_unsubscribe(&html[anchor.content..]) => None,
+                true => Some(Edit::Later { quote }),
+                false => self.link(value, quote, charset, PLACEHOLDER).map(Edit::Write),
+            };
+            if let Some(edit) = edit {
+                edits.push((anchor.href.clone(), edit));
+                self.links_left -= 1;
+            }
+        }
+        if self.settings.opens {
+            let urls: usize = edits.iter().map(|(_, edit)| edit.text().len()).sum();
+            let is_long = html.len() + urls > LONG_HTML_BYTES;
+            let start = document.start_of_body.filter(|_| is_long);
+            let at = start.or(document.end_of_body).unwrap_or(html.len());
+            edits.insert(
+                edits.partition_point(|(place, _)| place.start < at),
+                (at..at, Edit::Write(self.pixel())),
+            );
+        }
+        edits
+    }
+
+    /// The tracked URL with `token` for a link whose `href` has this `value`, between the `quote`s if it has any. `None` if
+    /// the link is to stay.
+    pub fn link(
+        &self,
+        value: &[u8],
+        quote: Option<u8>,
+        charset: &str,
+        token: &str,
+    ) -> Option<String> {
+        let target = self.target(&href(value, quote)?, charset)?;
+        Some(self.url(&target, token))
+    }
+
+    /// The address of its links.
+    pub fn base(&self) -> &BaseUrl {
+        &self.base
+    }
+
+    /// What its links say about their message.
+    pub fn mail(&self) -> &Mail {
+        &self.mail
+    }
+
     /// The pixel. As a block, it adds no empty line.
     fn pixel(&self) -> String {
-        let url = self.url("");
+        let url = self.url("", PLACEHOLDER);
         format!(r#"<img src="{url}" width="1" height="1" alt="" style="display:block;border:0">"#)
     }
 
     /// The tracked URL for `target`. It needs no escaping, even as a value without quotes.
-    fn url(&self, target: &str) -> String {
+    fn url(&self, target: &str, token: &str) -> String {
         let link = self.mail.link(target, &self.keys);
-        format!("{}/t/{PLACEHOLDER}/{link}", self.base)
+        format!("{}/t/{token}/{link}", self.base)
     }
 
     /// Where a browser would go, in visible ASCII. `None` if the link is to stay.
-    fn target(&self, html: &[u8], anchor: &Anchor, charset: &str) -> Option<String> {
-        let href = href(html, anchor)?;
+    fn target(&self, href: &str, charset: &str) -> Option<String> {
         let href = href.trim_matches(|c| c <= ' ');
         let lower = href.to_ascii_lowercase();
         // Without the slashes, a URL can be relative. A query is sent in the charset of its document.
@@ -146,8 +210,7 @@ impl Rewriter {
         }
         let url = Url::parse(href).ok()?;
         let is_unsubscribe = UNSUBSCRIBE_WORDS.iter().any(|word| lower.contains(word))
-            || self.list_unsubscribe.contains(href)
-            || says_unsubscribe(&html[anchor.content..]);
+            || self.list_unsubscribe.contains(href);
         if is_unsubscribe || self.is_exempt(url.host_str()?) {
             return None;
         }
@@ -176,19 +239,23 @@ fn is_safe(html: &[u8], charset: &str) -> bool {
         && memmem::find(html, b"-----BEGIN PGP").is_none()
 }
 
-/// The value of `href`, with its character references decoded as in an attribute: `&copy=2` stays.
-fn href(html: &[u8], anchor: &Anchor) -> Option<String> {
-    let value = &html[anchor.href.clone()];
+/// The quotation mark around the value of `href`.
+fn quote(html: &[u8], anchor: &Anchor) -> Option<u8> {
+    Some(html[anchor.href.start - 1]).filter(|before| matches!(before, b'"' | b'\''))
+}
+
+/// The `value` of an `href`, with its character references decoded as in an attribute: `&copy=2` stays. `None` if the
+/// attribute would end inside it, as it can with a recipient's value.
+fn href(value: &[u8], quote: Option<u8>) -> Option<String> {
+    let ends = |byte: &u8| quote.map_or(byte.is_ascii_whitespace() || *byte == b'>', |it| it == *byte);
     // A reference such as `&amp;` has five bytes for one.
-    if value.len() > 5 * MAX_TARGET_BYTES {
+    if value.len() > 5 * MAX_TARGET_BYTES || value.iter().any(ends) {
         return None;
     }
     if !value.contains(&b'&') {
         return String::from_utf8(value.to_vec()).ok();
     }
-    // The quote, or else `=` or a space.
-    let before = &html[anchor.href.start - 1..anchor.href.start];
-    let quote = if matches!(before, b"\"" | b"'") { before } else { &[] };
+    let quote = quote.as_slice();
     let tag = [b"<a h=", quote, value, quote, b">"].concat();
     Tokenizer::new(tag.as_slice()).flatten().find_map(|token| match token {
         Token::StartTag(mut tag) => String::from_utf8(tag.attributes.pop_first()?.1.value.0).ok(),

@@ -324,6 +324,7 @@ pub(crate) mod tests {
             packing: Packing::Plain,
             body_size: 0,
             is_tracked: false,
+            values: Vec::new(),
             postponed_for: None,
         }
     }

@@ -10,7 +10,7 @@ use memchr::{memchr_iter, memmem};
 const LINE: usize = 76;
 /// Octets that fill one line of base64.
 const BASE64_OCTETS: usize = LINE / 4 * 3;
-const SOFT_BREAK: &[u8] = b"=\r\n";
+pub(super) const SOFT_BREAK: &[u8] = b"=\r\n";
 
 /// The line break that follows a line of quoted-printable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,6 +102,17 @@ pub(super) fn quoted_printable_around(word: &[u8], body: &[u8], out: &mut Vec<u8
         out.extend_from_slice(b"\r\n");
         start = end + 2;
     }
+}
+
+/// Writes `text` as quoted-printable, from the start of a line. A soft line break must follow.
+pub(super) fn quoted_printable_piece(text: &[u8], out: &mut Vec<u8>) {
+    let mut start = 0;
+    for end in memmem::find_iter(text, b"\r\n") {
+        quote_line(&text[start..end], LineEnd::Hard, out);
+        out.extend_from_slice(b"\r\n");
+        start = end + 2;
+    }
+    quote_line(&text[start..], LineEnd::Soft, out);
 }
 
 /// Writes a line that either kind of line break may follow.

@@ -173,6 +173,7 @@ mod tests {
             recipient_header: Bytes::new(),
             body_size: 0,
             is_tracked: false,
+            values: Vec::new(),
             postponed_for: None,
             packing: Packing::Plain,
             body: Body::Inline(Bytes::new()),

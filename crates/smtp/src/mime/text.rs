@@ -1,42 +1,66 @@
-//! Replaces the HTML of a message. All other bytes stay.
+//! Replaces the text or the HTML of a message. All other bytes stay.
 
-use super::encoding::{Encoding, decode, quoted_printable_around};
+use super::encoding::{Encoding, decode};
+use super::gaps::GappedText;
 use super::header::{self, Fields};
 use super::{DEPTH_LIMIT, Role, multipart};
 
-/// The most HTML parts that are replaced in one message.
+/// The most parts that are replaced in one message.
 const MAX_PARTS: usize = 16;
 
-/// Passes each HTML part of a canonical `message` to `rewrite`, decoded and with its charset in lower case (empty if it
-/// names none). Writes what `rewrite` returns as quoted-printable, with `word` never split by a line break. `word` is up
-/// to 75 letters and digits. Returns `None` if no part has changed.
-///
-/// Leaves out attachments, attached messages, parts that cannot be decoded, and all that a signature covers.
+/// A part that a reader sees as the text of the message.
+#[derive(Debug, Clone, Copy)]
+pub struct TextPart<'a> {
+    /// Its content, decoded.
+    pub text: &'a [u8],
+    /// Its charset in lower case. Empty if it names none.
+    pub charset: &'a str,
+    /// Whether it is text/html.
+    pub is_html: bool,
+}
+
+/// [`rewrite_text`] for HTML without gaps. `rewrite` gets the HTML and its charset.
 pub fn rewrite_html(
     message: &[u8],
     word: &[u8],
     mut rewrite: impl FnMut(&[u8], &str) -> Option<Vec<u8>>,
 ) -> Option<Vec<u8>> {
+    rewrite_text(message, &["html"], word, |part| rewrite(part.text, part.charset).map(Into::into))
+}
+
+/// Passes each part of a canonical `message` to `rewrite` that is text of one of the `subtypes`. Writes what `rewrite`
+/// returns as quoted-printable, with `word` never split by a line break. `word` is up to 75 letters and digits. Returns
+/// `None` if no part has changed.
+///
+/// Leaves out attachments, attached messages, parts that cannot be decoded, and all that a signature covers.
+pub fn rewrite_text(
+    message: &[u8],
+    subtypes: &[&str],
+    word: &[u8],
+    mut rewrite: impl FnMut(TextPart<'_>) -> Option<GappedText>,
+) -> Option<Vec<u8>> {
     let mut parts = Vec::new();
-    find_html(message, Role::Message, DEPTH_LIMIT, &mut parts);
+    find_text(message, subtypes, Role::Message, DEPTH_LIMIT, &mut parts);
     let (mut out, mut copied) = (Vec::new(), 0);
     for part in parts {
         let (head, body) = header::split(part);
         let fields = Fields::of(head);
-        let charset = fields.charset().unwrap_or_default();
-        let html = decode(&fields.encoding(), body);
-        let Some(html) = html.and_then(|html| rewrite(&html, &charset)) else {
+        let charset = &fields.charset().unwrap_or_default();
+        let is_html = fields.media_type().is_some_and(|kind| kind.sub() == "html");
+        let old = decode(&fields.encoding(), body);
+        let Some(new) = old.and_then(|text| rewrite(TextPart { text: &text, charset, is_html }))
+        else {
             continue;
         };
-        let start = part.as_ptr().addr() - message.as_ptr().addr();
-        out.reserve(message.len() - copied - body.len() + html.len() + html.len() / 4);
+        let (start, text) = (part.as_ptr().addr() - message.as_ptr().addr(), new.text());
+        out.reserve(message.len() - copied - body.len() + text.len() + text.len() / 4);
         out.extend_from_slice(&message[copied..start]);
         copied = start + part.len();
         match start {
-            0 => fields.write_as_mime(Encoding::QuotedPrintable, &html, &mut out),
+            0 => fields.write_as_mime(Encoding::QuotedPrintable, text, &mut out),
             _ => fields.write(Encoding::QuotedPrintable, &mut out),
         }
-        quoted_printable_around(word, &html, &mut out);
+        new.write(word, &mut out);
     }
     if copied == 0 {
         return None;
@@ -48,8 +72,14 @@ pub fn rewrite_html(
     Some(out)
 }
 
-/// Collects the HTML parts of `entity` that may change, in order.
-fn find_html<'a>(entity: &'a [u8], role: Role, depth: usize, found: &mut Vec<&'a [u8]>) {
+/// Collects the parts of `entity` that may change, in order.
+fn find_text<'a>(
+    entity: &'a [u8],
+    subtypes: &[&str],
+    role: Role,
+    depth: usize,
+    found: &mut Vec<&'a [u8]>,
+) {
     let (head, body) = header::split(entity);
     let fields = Fields::of(head);
     if depth == 0
@@ -62,12 +92,12 @@ fn find_html<'a>(entity: &'a [u8], role: Role, depth: usize, found: &mut Vec<&'a
     }
     let kind = role.media_type(&fields);
     match (kind.main(), kind.sub(), kind.boundary()) {
-        ("text", "html", _) if found.len() < MAX_PARTS => found.push(entity),
+        ("text", sub, _) if subtypes.contains(&sub) && found.len() < MAX_PARTS => found.push(entity),
         ("multipart", "signed" | "encrypted", _) => {}
         ("multipart", _, Some(boundary)) => {
             let before = found.len();
             for part in multipart::parts(body, boundary) {
-                find_html(part, Role::within(&kind), depth - 1, found);
+                find_text(part, subtypes, Role::within(&kind), depth - 1, found);
                 // The other parts are the files that this HTML refers to (RFC 2387).
                 if kind.sub() == "related" && found.len() > before {
                     break;
