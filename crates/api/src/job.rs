@@ -235,7 +235,7 @@ mod tests {
             tls_optional: true,
             wants_bounce_mail: true,
             traceparent: String::new(),
-            checksum: Job::checksum_of(b"", &body),
+            checksum: Job::checksum_of(b"", &[], &body),
             recipient_header: Bytes::new(),
             body_size: body.len() as u64,
             is_tracked: true,

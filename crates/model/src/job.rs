@@ -129,7 +129,7 @@ pub struct Job {
     pub wants_bounce_mail: bool,
     /// W3C trace context of the submission; may be empty.
     pub traceparent: String,
-    /// XXH3-128 over `recipient_header` and the body, in this order; big endian.
+    /// XXH3-128 over `recipient_header`, `values` and the body, in this order; big endian.
     pub checksum: [u8; 16],
     /// Header fields of this copy alone, which precede the body's own; CRLF lines, may be empty.
     pub recipient_header: Bytes,
@@ -158,11 +158,20 @@ impl Job {
         self.attempt + 1
     }
 
-    /// The checksum of a copy, over its own header fields and the body. It detects damage by disks or programs, but
-    /// not an attacker who can write to the queue.
-    pub fn checksum_of(recipient_header: &[u8], body: &[u8]) -> [u8; 16] {
+    /// Whether its worker changes the stored body for this recipient.
+    pub fn has_own_copy(&self) -> bool {
+        self.is_tracked || !self.values.is_empty()
+    }
+
+    /// The checksum of a copy, over its own header fields and values, and the body. It detects damage by disks or
+    /// programs, but not an attacker who can write to the queue.
+    pub fn checksum_of(recipient_header: &[u8], values: &[Bytes], body: &[u8]) -> [u8; 16] {
         let mut hash = Xxh3::new();
         hash.update(recipient_header);
+        for value in values {
+            hash.update(&(value.len() as u64).to_be_bytes());
+            hash.update(value);
+        }
         hash.update(body);
         hash.digest128().to_be_bytes()
     }

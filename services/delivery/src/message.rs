@@ -1,7 +1,7 @@
 //! What is sent for a job: its body, return path, added header fields and signatures.
 
 pub(crate) mod bodies;
+pub(crate) mod own_copy;
 pub(crate) mod return_path;
 pub(crate) mod signatures;
-pub(crate) mod tracked_links;
 mod unsubscribe;

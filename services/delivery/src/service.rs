@@ -32,6 +32,7 @@ use crate::job::send_locks::SendLocks;
 use crate::judge::Judge;
 use crate::limiter::Limiter;
 use crate::message::bodies::Bodies;
+use crate::message::own_copy::Copier;
 use crate::message::signatures::Signatures;
 use crate::metrics::{self, Tally};
 use crate::policy::Policies;
@@ -64,6 +65,8 @@ pub struct Deps {
     pub sealer: Option<Arc<Sealer>>,
     /// The keys for return paths. None: the feedback service is not configured.
     pub return_path_keys: Option<Keys>,
+    /// The keys for tracked links that have a recipient's values. None: tracking is not configured.
+    pub link_keys: Option<tracking::LinkKeys>,
     /// Where readers of bulk mail unsubscribe: the page that feedback serves.
     pub unsubscribe_url: Option<String>,
     /// Your own code that runs for each job before it is sent.
@@ -179,6 +182,7 @@ async fn assemble(
         clock,
         sealer,
         return_path_keys,
+        link_keys,
         unsubscribe_url,
         hook,
         metrics,
@@ -201,7 +205,10 @@ async fn assemble(
         traffic: Arc::default(),
         shutdown: tasks.shutdown().clone(),
     });
-    let signatures = Signatures::new(queue_state.directory, sealer, tasks.clone());
+    let directory = queue_state.directory;
+    let copier =
+        Copier { token_keys: return_path_keys.clone(), link_keys, directory: directory.clone() };
+    let signatures = Signatures::new(directory, sealer, tasks.clone());
     signatures.check_secret();
     let duplicates = Duplicates::default();
     metrics::observe(&metrics, &throttle, &duplicates);
@@ -214,6 +221,7 @@ async fn assemble(
         screen: screen.clone(),
         blobs,
         bodies: Bodies::new(config.window_bytes.0),
+        copier,
         hook,
         send_locks: SendLocks::new(history.clone(), queue.ack_wait()),
         poison: PoisonGuard::new(history.clone()),

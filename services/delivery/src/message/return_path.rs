@@ -41,11 +41,12 @@ impl ReportFields {
         let local = token.mint(Purpose::ReturnPath, keys);
         let in_header = token.mint(Purpose::HeaderField, keys);
         let mut fields = format!("X-Postrider-Token: {in_header}\r\n").into_bytes();
-        if !has_field(content, b"feedback-id:") {
+        let has = |name: &[u8]| has_field(content, name) || has_field(&job.recipient_header, name);
+        if !has(b"feedback-id:") {
             fields.extend(feedback_id(job, domain).into_bytes());
         }
         if let Some(url) = unsubscribe_url
-            && !has_field(content, b"list-unsubscribe:")
+            && !has(b"list-unsubscribe:")
         {
             fields.extend(unsubscribe::fields(url, &token, keys, job, domain).into_bytes());
         }
@@ -168,6 +169,10 @@ mod tests {
         assert!(with.contains(&expected), "{with}");
         let own = fields(&job, "list-unsubscribe: <https://shop.example/bye>\r\n\r\n");
         assert!(!own.contains("List-Unsubscribe"), "{own}");
+        let mut personal = job.clone();
+        personal.recipient_header = "List-Unsubscribe: <https://shop.example/bye/7>\r\n".into();
+        let personal = fields(&personal, "Subject: hi\r\n\r\n");
+        assert_eq!(personal.matches("List-Unsubscribe").count(), 1, "{personal}");
         job.class = model::Class::Transactional;
         let receipt = fields(&job, "Subject: hi\r\n\r\n");
         assert!(!receipt.contains("List-Unsubscribe"), "{receipt}");

@@ -83,11 +83,6 @@ impl Signatures {
         Ok(found.map(|(key, record)| CoveringDomain { key, alias, record }))
     }
 
-    /// The name that stands for `tenant` in tokens.
-    pub(crate) fn alias(&self, tenant: &Tenant) -> Tenant {
-        self.directory.alias(tenant)
-    }
-
     /// Starts signing the message, which is `head` followed by `content`. Bulk mail is signed with low
     /// priority (ADR 56). The error says why the message has to wait.
     pub(crate) async fn begin(

@@ -19,7 +19,6 @@ use crate::judge::{AttemptResult, Disposition, Judge};
 use crate::message::bodies::{self, BodyError};
 use crate::message::return_path::ReportFields;
 use crate::message::signatures::{CoveringDomain, Signature};
-use crate::message::tracked_links;
 use crate::site::Site;
 use crate::site::session_count::SessionState;
 
@@ -304,14 +303,14 @@ fn envelope(job: &Job, from: Option<Address>, content: ContentFacts) -> Envelope
     }
 }
 
-/// Reads the body, verifies its checksum, and fills in tracked links. A damaged inline body quarantines the job. A blob
+/// Reads the body, verifies its checksum, and makes the job's copy. A damaged inline body quarantines the job. A blob
 /// that is damaged or unavailable is retried, because a later read may succeed.
 async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition> {
     let job = &active.job;
     let name = match &job.body {
         Body::Inline(bytes) => {
             let body = unpacked(job, bytes).filter(|body| matches_checksum(job, body));
-            return body.map(|body| with_token(sender, job, body)).ok_or_else(|| {
+            return body.map(|body| sender.copier.copy(job, body)).ok_or_else(|| {
                 tracing::error!(job = %job.id, "job's checksum does not match, quarantining it");
                 let detail = "the stored message does not match its checksum";
                 quarantined(sender, active, detail)
@@ -323,17 +322,17 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
         let bytes = bodies::stored(&sender.blobs, name).await?;
         let body = unpacked(job, &bytes);
         drop(bytes);
-        let body = body.filter(|body| !job.is_tracked || matches_checksum(job, body));
-        Ok(with_token(sender, job, body.ok_or(BodyError::Corrupt)?))
+        let body = body.filter(|body| !job.has_own_copy() || matches_checksum(job, body));
+        Ok(sender.copier.copy(job, body.ok_or(BodyError::Corrupt)?))
     };
-    // A tracked body differs for each recipient, so each copy counts against the memory limit.
-    let copy = match job.is_tracked {
+    // A body that differs for each recipient has copies, and each counts against the memory limit.
+    let copy = match job.has_own_copy() {
         true => format!("{name}/{}", job.id),
         false => name.clone(),
     };
     let stored = Box::pin(sender.bodies.get(&copy, job.body_size, read)).await;
     let detail = match stored {
-        Ok(body) if job.is_tracked || matches_checksum(job, &body) => return Ok(body),
+        Ok(body) if job.has_own_copy() || matches_checksum(job, &body) => return Ok(body),
         Ok(_) => format!("body {name} does not match its checksum"),
         Err(BodyError::NoMemory) => {
             tracing::info!(job = %job.id, "no room in memory for a large message yet, job is tried later");
@@ -345,14 +344,6 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
     Err(Disposition::GiveBackAfter(BODY_RETRY_DELAY))
 }
 
-/// Fills in the tracked links of `body`. Without the keys they still redirect, and count nothing.
-fn with_token(sender: &Sender, job: &Job, body: Bytes) -> Bytes {
-    let Some(keys) = sender.return_path_keys.as_ref().filter(|_| job.is_tracked) else {
-        return body;
-    };
-    tracked_links::with_token(body, job, &sender.signatures.alias(&job.tenant), keys)
-}
-
 /// The body that was stored as `bytes`, if it can be unpacked.
 fn unpacked(job: &Job, bytes: &Bytes) -> Option<Bytes> {
     let size = usize::try_from(job.body_size).ok()?;
@@ -361,7 +352,7 @@ fn unpacked(job: &Job, bytes: &Bytes) -> Option<Bytes> {
 
 /// Whether the content matches the checksum that ingest stored.
 fn matches_checksum(job: &Job, body: &Bytes) -> bool {
-    Job::checksum_of(&job.recipient_header, body) == job.checksum
+    Job::checksum_of(&job.recipient_header, &job.values, body) == job.checksum
 }
 
 /// Quarantines a job whose attempt panicked.

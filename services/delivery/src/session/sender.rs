@@ -22,6 +22,7 @@ use crate::job::send_locks::SendLocks;
 use crate::judge::{Judge, Judgement};
 use crate::limiter::Limiter;
 use crate::message::bodies::Bodies;
+use crate::message::own_copy::Copier;
 use crate::message::signatures::Signatures;
 use crate::settle::{CompletionSignal, Settler};
 
@@ -35,6 +36,7 @@ pub(crate) struct Sender {
     pub(crate) blobs: Blobs,
     pub(crate) screen: Screen,
     pub(crate) bodies: Bodies,
+    pub(crate) copier: Copier,
     pub(crate) hook: Option<Arc<dyn Hook>>,
     pub(crate) send_locks: SendLocks,
     pub(crate) poison: PoisonGuard,

@@ -243,6 +243,7 @@ pub(crate) async fn delivery(
         suppressions,
         sealer: config.domains.sealer()?,
         return_path_keys: return_path(config, &[])?.map(|(_, keys)| keys),
+        link_keys: link_keys(config, &[])?,
         unsubscribe_url: config.feedback.unsubscribe_url.clone(),
         hook,
         health: observed.health.of("delivery"),

@@ -1,0 +1,193 @@
+//! Builds what one recipient's copy has of its own: header fields, tags, and the values for the body.
+
+use std::collections::{BTreeMap, HashSet};
+
+use access::refusal::violations::{Violations, quoted};
+use api::v1::{HeaderField, Personalization};
+use bytes::Bytes;
+
+use super::form::Form;
+use crate::accept::labels::check_tags;
+use crate::content::compose::{decoded, fields_at, reply_to_field, subject_field, text_with_crlf};
+use crate::content::raw::is_option;
+use crate::content::template::Slot;
+
+/// The maximum bytes of a recipient's values for the body. They are stored in its job.
+const VALUES_LIMIT: usize = 64 << 10;
+/// The maximum bytes of its subject, header fields and tags together, before and after the values are filled in.
+const TEXTS_LIMIT: usize = 32 << 10;
+
+/// The parts of a copy that are stored in its job.
+#[derive(Debug)]
+pub(crate) struct OwnCopy {
+    /// Header fields, encoded and folded. To is not among them.
+    pub(crate) fields: String,
+    /// The text of its Subject field, if `fields` has that.
+    pub(super) subject: Option<String>,
+    /// With those of the message.
+    pub(crate) tags: BTreeMap<String, String>,
+    /// One for each slot of the template.
+    pub(crate) values: Vec<Bytes>,
+}
+
+impl OwnCopy {
+    /// Builds the copy for `given`. `tags` are those of the message. Adds a violation for each fault.
+    pub(super) fn build(
+        form: &Form,
+        given: &Personalization,
+        tags: &BTreeMap<String, String>,
+        slots: &[Slot],
+        violations: &mut Violations,
+    ) -> Self {
+        let (room, missing) = (Some(TEXTS_LIMIT), HashSet::new());
+        let mut filler = Filler { form, given, room, missing, violations };
+        let subject = filler.subject();
+        let reply_to = filler.reply_to();
+        let headers = filler.headers();
+        let tags = filler.tags(tags);
+        let values = filler.values(slots);
+        let fields = [
+            subject.as_ref().map(|text| subject_field(text, violations)).unwrap_or_default(),
+            reply_to_field(&reply_to, violations),
+            fields_at(headers.iter().map(|(path, field)| (path.clone(), field)), violations),
+        ];
+        check_tags(&tags, violations);
+        Self { fields: fields.concat(), subject, tags, values }
+    }
+}
+
+/// Fills in the values of one recipient.
+struct Filler<'a> {
+    form: &'a Form,
+    given: &'a Personalization,
+    /// The bytes that are left of [`TEXTS_LIMIT`]. `None` once it is exceeded.
+    room: Option<usize>,
+    /// The placeholders that were reported as having no value.
+    missing: HashSet<String>,
+    violations: &'a mut Violations,
+}
+
+impl<'a> Filler<'a> {
+    fn subject(&mut self) -> Option<String> {
+        let (shared, own) = (self.form.subject.as_ref()?, &self.given.subject);
+        let subject = if own.is_empty() { shared } else { own };
+        self.spend(subject.len())?;
+        self.fill(&decoded(subject))
+    }
+
+    fn reply_to(&mut self) -> Vec<String> {
+        let form = self.form;
+        let filled = form.reply_to.iter().map_while(|entry| self.field_value(entry));
+        filled.filter(|entry| !is_empty(entry)).collect()
+    }
+
+    /// The header fields, each with its path in the request.
+    fn headers(&mut self) -> Vec<(String, HeaderField)> {
+        let (form, given) = (self.form, self.given);
+        let name = |field: &HeaderField| field.name.to_ascii_lowercase();
+        let replaced: HashSet<String> = given.headers.iter().map(name).collect();
+        let shared = form.fields.iter().filter(|(_, field)| !replaced.contains(&name(field)));
+        let shared = shared.map(|(index, field)| (format!("parts.headers[{index}]"), field));
+        let own = given.headers.iter().enumerate();
+        let own = own.map(|(index, field)| (format!("headers[{index}]"), field));
+        let mut filled = Vec::new();
+        for (path, HeaderField { name, value }) in shared.chain(own) {
+            if is_option(name.as_bytes()) {
+                let problem = "sets an option, which all recipients share; give it for the message";
+                self.violations.add(format!("{path}.name"), problem);
+            }
+            let value = self.spend(name.len()).and_then(|()| self.field_value(value));
+            let Some(value) = value else { break };
+            if !is_empty(&value) {
+                filled.push((path, HeaderField { name: name.clone(), value }));
+            }
+        }
+        // This field is about the sender's link. Without one, the worker adds both.
+        let is = |field: &HeaderField, name: &str| field.name.eq_ignore_ascii_case(name);
+        if form.unsubscribe_varies() && !filled.iter().any(|(_, it)| is(it, "List-Unsubscribe")) {
+            filled.retain(|(_, field)| !is(field, "List-Unsubscribe-Post"));
+        }
+        filled
+    }
+
+    fn tags(&mut self, shared: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let own = &self.given.tags;
+        let all = shared.iter().filter(|(name, _)| !own.contains_key(*name)).chain(own);
+        let fill = |(name, value): (&String, &String)| {
+            self.spend(name.len() + value.len())?;
+            Some((name.clone(), self.fill(value)?))
+        };
+        all.map_while(fill).collect()
+    }
+
+    fn values(&mut self, slots: &[Slot]) -> Vec<Bytes> {
+        let values = slots.iter().map(|slot| self.value(&slot.placeholder).unwrap_or_default());
+        let values: Vec<&str> = values.collect();
+        let bytes: usize = values.iter().map(|value| value.len()).sum();
+        if bytes > VALUES_LIMIT {
+            let problem = format!("have {bytes} bytes, more than {VALUES_LIMIT}; shorten them");
+            self.violations.add("values", problem);
+            return Vec::new();
+        }
+        if values.iter().any(|value| value.contains('\0')) {
+            let problem = "contain a NUL character, which mail must not have; remove it";
+            self.violations.add("values", problem);
+        }
+        values.into_iter().map(|value| text_with_crlf(value).into()).collect()
+    }
+
+    /// Fills in the value of a header field, whose placeholders may be inside encoded words.
+    fn field_value(&mut self, text: &str) -> Option<String> {
+        self.spend(text.len())?;
+        let plain = decoded(text);
+        match self.form.placeholders.are_in(&plain) {
+            true => self.fill(&plain),
+            false => Some(text.to_owned()),
+        }
+    }
+
+    /// Fills in one line of text, in one pass. `None` after a violation.
+    fn fill(&mut self, text: &str) -> Option<String> {
+        let form = self.form;
+        let (mut filled, mut copied) = (String::with_capacity(text.len()), 0);
+        for (place, placeholder) in form.placeholders.find(text.as_bytes()) {
+            let value = self.value(placeholder)?;
+            self.spend(value.len())?;
+            if value.contains(['\r', '\n']) {
+                let problem = "has a line break (CR or LF), but is used in a header field or a tag; remove it";
+                self.violations.add(format!("values[{}]", quoted(placeholder)), problem);
+                return None;
+            }
+            filled.extend([&text[copied..place.start], value]);
+            copied = place.end;
+        }
+        filled.push_str(&text[copied..]);
+        Some(filled)
+    }
+
+    fn value(&mut self, placeholder: &str) -> Option<&'a str> {
+        let (own, defaults) = (&self.given.values, &self.form.default_values);
+        let value = own.get(placeholder).or_else(|| defaults.get(placeholder));
+        if value.is_none() && self.missing.insert(placeholder.to_owned()) {
+            let problem = "is missing; give it here, or in default_values";
+            self.violations.add(format!("values[{}]", quoted(placeholder)), problem);
+        }
+        value.map(String::as_str)
+    }
+
+    fn spend(&mut self, bytes: usize) -> Option<()> {
+        self.room = self.room?.checked_sub(bytes);
+        if self.room.is_none() {
+            let problem = format!(
+                "have more than {TEXTS_LIMIT} bytes with the subject, the tags and their values; shorten them"
+            );
+            self.violations.add("headers", problem);
+        }
+        self.room.map(|_| ())
+    }
+}
+
+/// Whether nothing is left of a field's value but the brackets of empty links or addresses.
+fn is_empty(value: &str) -> bool {
+    value.chars().all(|c| c.is_whitespace() || "<>,".contains(c))
+}

@@ -1,0 +1,244 @@
+//! Separates what differs between the copies of a message from what they share.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use access::refusal::violations::{Violations, quoted};
+use api::v1::submit_request::Content;
+use api::v1::{HeaderField, MessageParts, Personalization, SubmitRequest};
+use bytes::Bytes;
+
+use crate::content::compose::{check_name, decoded};
+use crate::content::placeholders::Placeholders;
+use crate::content::raw::{end_of_header, fields, is_option};
+
+/// The most placeholders of a message that differ.
+const PLACEHOLDERS_LIMIT: usize = 1000;
+/// The maximum bytes of one.
+const PLACEHOLDER_BYTES_LIMIT: usize = 100;
+/// The most places with a placeholder in the text and the HTML together.
+const GAPS_LIMIT: usize = 10_000;
+
+/// The parts of a request from which each recipient's copy is built.
+#[derive(Debug)]
+pub(crate) struct Form {
+    pub(super) personalizations: Vec<Personalization>,
+    pub(super) placeholders: Placeholders,
+    pub(super) default_values: BTreeMap<String, String>,
+    pub(super) unescaped: HashSet<String>,
+    /// Whether the text or the HTML has a placeholder.
+    pub(super) has_gaps: bool,
+    /// The message's subject, if the subjects of the copies differ.
+    pub(super) subject: Option<String>,
+    /// Empty unless it differs.
+    pub(super) reply_to: Vec<String>,
+    /// The message's header fields that differ, each with its index in the request.
+    pub(super) fields: Vec<(usize, HeaderField)>,
+    /// The names of all header fields that differ, in lower case.
+    varying: HashSet<String>,
+    /// A probable mistake, for the answer.
+    pub(crate) warning: Option<String>,
+}
+
+impl Form {
+    /// Takes out of `request` what differs between its copies. `None` if it has no personalizations, or if they do not fit
+    /// it.
+    pub(crate) fn take(request: &mut SubmitRequest, violations: &mut Violations) -> Option<Self> {
+        check_addressing(request, violations)?;
+        let placeholders = placeholders(request, violations)?;
+        let Some(Content::Parts(parts)) = &mut request.content else {
+            let problem = "need a message in parts; give from, subject, and text or html, and not raw";
+            violations.add("personalizations", problem);
+            return None;
+        };
+        let has_gaps = check_places(parts, &placeholders, violations)?;
+        let warning = check_braces(parts, &placeholders, violations);
+        let personalizations = std::mem::take(&mut request.personalizations);
+        let varying = varying_names(parts, &personalizations, &placeholders);
+        if varying.contains("message-id") {
+            let problem = "cannot give each copy a Message-ID of its own; remove that, or send separate messages";
+            violations.add("personalizations", problem);
+        }
+        let has_placeholder = |text: &String| placeholders.are_in(&decoded(text));
+        let subjects_differ = has_placeholder(&parts.subject)
+            || personalizations.iter().any(|one| !one.subject.is_empty());
+        let reply_to = match parts.reply_to.iter().any(has_placeholder) {
+            true => std::mem::take(&mut parts.reply_to),
+            false => Vec::new(),
+        };
+        Some(Self {
+            subject: subjects_differ.then(|| parts.subject.clone()),
+            fields: take_fields(parts, &varying),
+            default_values: std::mem::take(&mut request.default_values),
+            unescaped: std::mem::take(&mut request.unescaped_placeholders).into_iter().collect(),
+            personalizations,
+            placeholders,
+            has_gaps,
+            reply_to,
+            varying,
+            warning,
+        })
+    }
+
+    /// Whether List-Unsubscribe differs between the copies.
+    pub(super) fn unsubscribe_varies(&self) -> bool {
+        self.varying.contains("list-unsubscribe")
+    }
+
+    /// Removes the header fields that differ from `message`, except the subject.
+    pub(super) fn without_varying_fields(&self, mut message: Vec<u8>) -> Vec<u8> {
+        remove_fields(&mut message, |name| self.varying.contains(name));
+        message
+    }
+
+    /// Removes the subject from `message` if it differs.
+    pub(super) fn without_varying_subject(&self, message: &Bytes) -> Bytes {
+        if self.subject.is_none() {
+            return message.clone();
+        }
+        let mut message = message.to_vec();
+        remove_fields(&mut message, |name| name == "subject");
+        message.into()
+    }
+}
+
+/// `Some` if `request` has personalizations, and no other recipients.
+fn check_addressing(request: &SubmitRequest, violations: &mut Violations) -> Option<()> {
+    if request.personalizations.is_empty() {
+        if !request.default_values.is_empty() {
+            let problem = "needs personalizations; list the recipients there";
+            violations.add("default_values", problem);
+        }
+        return None;
+    }
+    let shows_others = match &request.content {
+        Some(Content::Parts(parts)) => {
+            [&parts.to, &parts.cc, &parts.bcc].iter().any(|list| !list.is_empty())
+        }
+        Some(Content::Raw(_)) | None => false,
+    };
+    // Without recipients of its own, the request has got those of its personalizations.
+    let listed = request.personalizations.iter().map(|one| &one.to);
+    if shows_others || !request.recipients.iter().eq(listed) {
+        let problem = "cannot be combined with recipients, to, cc or bcc; give each recipient a personalization";
+        violations.add("personalizations", problem);
+        return None;
+    }
+    Some(())
+}
+
+/// All placeholders for which `request` has a value.
+fn placeholders(request: &SubmitRequest, violations: &mut Violations) -> Option<Placeholders> {
+    let own = request.personalizations.iter().flat_map(|one| one.values.keys());
+    let all: BTreeSet<&String> = own.chain(request.default_values.keys()).collect();
+    let is_invalid = |text: &&&String| {
+        text.trim().is_empty()
+            || text.len() > PLACEHOLDER_BYTES_LIMIT
+            || text.contains(char::is_control)
+    };
+    let placeholders = match all.iter().find(is_invalid) {
+        Some(invalid) => Err(format!(
+            "{} is not a placeholder; give 1 to {PLACEHOLDER_BYTES_LIMIT} bytes without control characters, such as \
+             \"{{{{name}}}}\"",
+            quoted(invalid)
+        )),
+        None if all.len() > PLACEHOLDERS_LIMIT => Err(format!(
+            "have {} different placeholders, more than {PLACEHOLDERS_LIMIT}; use the same ones for all recipients",
+            all.len()
+        )),
+        None => Placeholders::new(all.iter().copied().cloned().collect())
+            .map_err(|error| error.to_string()),
+    };
+    violations.check("personalizations", placeholders)
+}
+
+/// Refuses placeholders in From, and too many in the body. Returns whether the body has any.
+fn check_places(
+    parts: &MessageParts,
+    placeholders: &Placeholders,
+    violations: &mut Violations,
+) -> Option<bool> {
+    if let Some((_, found)) = placeholders.find(decoded(&parts.from).as_bytes()).next() {
+        let found = quoted(found);
+        let problem = format!("has the placeholder {found}, but is the same for all recipients; remove it");
+        violations.add("parts.from", problem);
+    }
+    let bodies = [&parts.text, &parts.html].into_iter();
+    let gaps = bodies.flat_map(|body| placeholders.find(body.as_bytes()));
+    let gaps = gaps.take(GAPS_LIMIT + 1).count();
+    if gaps > GAPS_LIMIT {
+        let problem = format!("has placeholders in more than {GAPS_LIMIT} places; use fewer");
+        violations.add("parts", problem);
+        return None;
+    }
+    Some(gaps > 0)
+}
+
+/// Looks at words such as `{{name}}`. Refuses one whose placeholder lacks the braces, because every "name" in the message
+/// would be replaced. Returns a warning for one that is no placeholder.
+fn check_braces(
+    parts: &MessageParts,
+    placeholders: &Placeholders,
+    violations: &mut Violations,
+) -> Option<String> {
+    let is_name = |name: &&str| {
+        let is_letter = |c: char| c.is_alphanumeric() || "_-.".contains(c);
+        (1..PLACEHOLDER_BYTES_LIMIT).contains(&name.len()) && name.chars().all(is_letter)
+    };
+    let texts = [&parts.subject, &parts.text, &parts.html].into_iter();
+    let opened = texts.flat_map(|text| text.split("{{").skip(1)).take(GAPS_LIMIT);
+    let names = opened.filter_map(|rest| Some(rest.split_once("}}")?.0)).filter(is_name);
+    let names: BTreeSet<&str> = names.collect();
+    let mut warning = None;
+    for name in names.into_iter().take(PLACEHOLDERS_LIMIT) {
+        let (word, all) = (format!("{{{{{name}}}}}"), placeholders.all());
+        if all.iter().any(|placeholder| placeholder.contains(&word)) {
+            continue;
+        }
+        if all.iter().any(|placeholder| placeholder == name) {
+            let problem = format!("have a value for \"{name}\"; write the whole text to replace: \"{word}\"");
+            violations.add("personalizations", problem);
+        }
+        warning.get_or_insert_with(|| format!("no recipient has a value for {word}; it is sent as it is"));
+    }
+    warning
+}
+
+/// The names of the header fields that have a placeholder, or that some recipient has its own of.
+fn varying_names(
+    parts: &MessageParts,
+    personalizations: &[Personalization],
+    placeholders: &Placeholders,
+) -> HashSet<String> {
+    let filled = parts.headers.iter().filter(|field| placeholders.are_in(&decoded(&field.value)));
+    let own = personalizations.iter().flat_map(|one| &one.headers);
+    // A recipient that names From or Date is refused, and the others keep these fields.
+    let own = own.filter(|field| check_name(&field.name).is_ok());
+    let names = filled.chain(own).map(|field| field.name.to_ascii_lowercase());
+    let mut names: HashSet<String> = names.filter(|name| !is_option(name.as_bytes())).collect();
+    if names.contains("list-unsubscribe") {
+        names.insert("list-unsubscribe-post".to_owned());
+    }
+    names
+}
+
+/// Takes the values of the fields that differ. The names stay, so that errors have the indexes of the request.
+fn take_fields(parts: &mut MessageParts, varying: &HashSet<String>) -> Vec<(usize, HeaderField)> {
+    let fields = parts.headers.iter_mut().enumerate();
+    let fields = fields.filter(|(_, field)| varying.contains(&field.name.to_ascii_lowercase()));
+    let take = |field: &mut HeaderField| HeaderField {
+        name: field.name.clone(),
+        value: std::mem::take(&mut field.value),
+    };
+    fields.map(|(index, field)| (index, take(field))).collect()
+}
+
+/// Removes the header fields of `message` whose name in lower case `is_removed`.
+fn remove_fields(message: &mut Vec<u8>, is_removed: impl Fn(&str) -> bool) {
+    let end = end_of_header(message);
+    let is_kept = |field: &&[u8]| {
+        let name = field.split(|byte| *byte == b':').next().unwrap_or_default();
+        !is_removed(&String::from_utf8_lossy(name).to_ascii_lowercase())
+    };
+    let kept = fields(&message[..end]).filter(is_kept).collect::<Vec<_>>().concat();
+    message.splice(..end, kept);
+}
