@@ -47,6 +47,13 @@ func refusals() {
 	partial.Attachments = []postrider.Attachment{{Filename: "a.bin", Content: []byte{0, 255}}}
 	recipients := must(client.Send(ctx, partial)).Recipients
 	check(recipients[0].Error == nil && recipients[1].Error.Reason == "SUPPRESSED", recipients)
+	readers := []postrider.Personalization{
+		{To: "go-personal@gmail.example", Values: map[string]string{"{{name}}": "Ann"}},
+		{To: "go-nameless@gmail.example"},
+	}
+	personal := postrider.SubmitRequest{From: "you@shop.example", Text: "Hi {{name}}", Personalizations: readers}
+	recipients = must(client.Send(ctx, personal)).Recipients
+	check(recipients[0].Error == nil && recipients[1].Error.Reason == "INVALID_FIELD", recipients)
 	_, err := client.Send(ctx, nobody)
 	check(errors.As(err, new(*postrider.RecipientsRefusedError)), err)
 	var refused *postrider.APIError

@@ -15,6 +15,9 @@ assert.equal((await client.getMessagePage(sent[0].message_id)).jobs[0].recipient
 const attachments = [{ filename: "a.bin", content: Buffer.from([0, 255]) }];
 const partial = await client.send({ ...message("partial"), bcc: GONE, subject: "😊".slice(0, 1), attachments, send_at: new Date() });
 assert.deepEqual(partial.recipients.map((one) => one.error?.reason), [undefined, "SUPPRESSED"]);
+const personalizations = [{ to: "typescript-personal@gmail.example", values: { "{{name}}": "Ann" } }, { to: "typescript-nameless@gmail.example" }];
+const personal = await client.send({ from: "you@shop.example", text: "Hi {{name}}", personalizations });
+assert.deepEqual(personal.recipients.map((one) => one.error?.reason), [undefined, "INVALID_FIELD"]);
 await assert.rejects(client.send({ ...message("gone"), to: GONE }), RecipientsRefusedError);
 // @ts-expect-error: the compiler refuses it too.
 const misspelt = client.send({ ...message("misspelt"), class: "blk" });

@@ -35,6 +35,9 @@ for name, wrong in [("html", b"<p>"), ("cc", [b"a@b.example"]), ("tags", {"conte
                     ("attachments", [file | {"content": "ABCD1234"}])]:
     with check.assertRaisesRegex(TypeError, "must be (a str|bytes)"):
         client.send(**message("mixed-up"), **{name: wrong})
+readers = [{"to": "python-personal@gmail.example", "values": {"{{name}}": "Ann"}}, {"to": "python-nameless@gmail.example"}]
+personal = client.send(from_="you@shop.example", text="Hi {{name}}", personalizations=readers)
+assert [one["error"] and one["error"]["reason"] for one in personal["recipients"]] == [None, "INVALID_FIELD"]
 results = client.send_batch([message("batch0"), message("batch1"), {"to": [float("nan")]}])
 assert [list(result) for result in results] == [["accepted"], ["accepted"], ["refused"]]
 

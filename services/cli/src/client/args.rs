@@ -1,5 +1,6 @@
 //! The flags that all client commands share.
 
+pub(super) mod csv_file;
 mod profile;
 pub(super) mod selection;
 mod server;

@@ -243,7 +243,8 @@ pub(crate) async fn delivery(
         suppressions,
         sealer: config.domains.sealer()?,
         return_path_keys: return_path(config, &[])?.map(|(_, keys)| keys),
-        link_keys: link_keys(config, &[])?,
+        // Ingest and feedback refuse to start without these keys. A worker can still send.
+        link_keys: link_keys(config, &[]).ok().flatten(),
         unsubscribe_url: config.feedback.unsubscribe_url.clone(),
         hook,
         health: observed.health.of("delivery"),

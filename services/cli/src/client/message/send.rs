@@ -1,7 +1,11 @@
 //! `postrider send`: submits one message.
 
+mod recipients;
+
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use api::v1::submit_request::Content;
@@ -9,11 +13,18 @@ use api::v1::{
     Attachment, Class, HeaderField, MessageParts, MessageTracking, SubmitRequest, SubmitResponse,
 };
 use clap::Args;
-use tonic::Code;
+use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
 
+use self::recipients::{Recipients, placeholder};
+use crate::client::args::csv_file;
 use crate::client::args::time::{parse_time, time_or_duration};
 use crate::client::{ApiClient, ClassArg, CommonArgs, Output};
 use crate::print::{EXIT_LATER, EXIT_REFUSED, print, print_stderr, refused};
+
+/// How often, and how long each time, a call for a file waits for a quota or for room in the queue.
+const MAX_WAITS: usize = 20;
+const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// Flags of `send`.
 #[derive(Debug, Args)]
@@ -23,8 +34,17 @@ pub struct SendArgs {
     from: Option<String>,
 
     /// Recipient. Repeat it for more. Recipients do not see each other.
-    #[arg(long, required = true, value_name = "ADDRESS")]
+    #[arg(long, required_unless_present = "recipients", value_name = "ADDRESS")]
     to: Vec<String>,
+
+    /// CSV file with a line for each recipient; "-" is standard input. The column "email" has the addresses. In the
+    /// message, {{name}} stands for the recipient's value in the column "name".
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["to", "raw"])]
+    recipients: Option<PathBuf>,
+
+    /// Column of --recipients whose values are HTML. Other values are escaped in --html. Repeat it for more columns.
+    #[arg(long, value_name = "COLUMN", conflicts_with_all = ["to", "raw"])]
+    unescaped: Vec<String>,
 
     /// Subject.
     #[arg(long, default_value = "", conflicts_with = "raw")]
@@ -103,8 +123,63 @@ pub struct SendArgs {
 /// Submits, and prints the ids. Exit codes: 0 accepted, 2 refused, 75 not accepted now.
 pub(crate) async fn run(args: &SendArgs) -> anyhow::Result<ExitCode> {
     let request = request(args).map_err(refused)?;
+    if let Some(file) = &args.recipients {
+        let lines = csv_file::open(file).map_err(refused)?;
+        let recipients = Recipients::read(lines, &request)
+            .map_err(|error| refused(format!("{}: {error:#}", file.display())))?;
+        let output = args.common.output;
+        let send = async |client: &ApiClient| send_to_all(client, &request, &recipients, output).await;
+        return args.common.server.run(send).await;
+    }
     let call = async |client: &ApiClient| client.submission().submit(request).await;
-    args.common.run(call, |response, output| Ok(show(response.get_ref(), output))).await
+    args.common.run(call, |response, output| Ok(ExitCode::from(show(response.get_ref(), output)))).await
+}
+
+/// Submits `message` to the `recipients` of a file, in as many calls as they need. Ends at the first call that fails.
+async fn send_to_all(
+    client: &ApiClient,
+    message: &SubmitRequest,
+    recipients: &Recipients,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let mut exit_code = 0;
+    for (index, (line, personalizations)) in recipients.calls().enumerate() {
+        let mut request = SubmitRequest { personalizations, ..message.clone() };
+        if !request.idempotency_key.is_empty() {
+            request.idempotency_key += &format!("/{index}");
+        }
+        let answer = submit_when_possible(client, request).await;
+        if answer.is_err() && index > 0 {
+            let again = match message.idempotency_key.is_empty() {
+                true => "remove them before you try again",
+                false => "the same command does not send them again",
+            };
+            print_stderr(format!("the recipients before line {line} have been submitted; {again}"));
+        }
+        exit_code = exit_code.max(show(&answer?, output));
+    }
+    Ok(ExitCode::from(exit_code))
+}
+
+/// Submits, and waits while the server says that it has queued nothing and will have room soon.
+async fn submit_when_possible(
+    client: &ApiClient,
+    request: SubmitRequest,
+) -> Result<SubmitResponse, Status> {
+    let mut waits = 0;
+    loop {
+        let status = match client.submission().submit(request.clone()).await {
+            Ok(response) => return Ok(response.into_inner()),
+            Err(status) => status,
+        };
+        let delay = status.get_details_retry_info().and_then(|info| info.retry_delay);
+        let may_wait = status.code() == Code::ResourceExhausted && waits < MAX_WAITS;
+        let Some(delay) = delay.filter(|delay| may_wait && *delay <= MAX_WAIT) else {
+            return Err(status);
+        };
+        tokio::time::sleep(delay).await;
+        waits += 1;
+    }
 }
 
 fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
@@ -136,6 +211,9 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         send_at: send_at(args)?.map(api::timestamp_to_wire),
         require_tls: args.require_tls,
         tracking: args.track,
+        personalizations: Vec::new(),
+        default_values: BTreeMap::new(),
+        unescaped_placeholders: args.unescaped.iter().map(|column| placeholder(column)).collect(),
     })
 }
 
@@ -204,7 +282,7 @@ fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Prints the ids. A failure to print does not change the exit code, or a retry would send the message twice.
-fn show(response: &SubmitResponse, output: Output) -> ExitCode {
+fn show(response: &SubmitResponse, output: Output) -> u8 {
     if let Err(error) = output.message(response, |response| print(to_text(response))) {
         print_stderr(format!("accepted {}, but: {error:#}", response.message_id));
     }
@@ -215,16 +293,16 @@ fn show(response: &SubmitResponse, output: Output) -> ExitCode {
 const FINAL: [i32; 2] = [Code::InvalidArgument as i32, Code::FailedPrecondition as i32];
 
 /// Whether all were accepted; if not, whether to try again or to change something first.
-fn exit_code(response: &SubmitResponse) -> ExitCode {
+fn exit_code(response: &SubmitResponse) -> u8 {
     let recipients = response.recipients.iter();
     let codes: Vec<i32> =
         recipients.filter_map(|recipient| Some(recipient.error.as_ref()?.code)).collect();
     if codes.is_empty() {
-        ExitCode::SUCCESS
+        0
     } else if codes.iter().all(|code| FINAL.contains(code)) {
-        ExitCode::from(EXIT_REFUSED)
+        EXIT_REFUSED
     } else {
-        ExitCode::from(EXIT_LATER)
+        EXIT_LATER
     }
 }
 

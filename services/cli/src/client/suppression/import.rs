@@ -1,10 +1,8 @@
 //! `postrider suppression import`: reads a file and sends its addresses to the server.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufRead, BufReader, Cursor, Read};
+use std::io::{Cursor, Read};
 use std::iter::Peekable;
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +21,7 @@ use super::columns::{Columns, Line};
 use super::print::is_whole_domain;
 use super::{ImportArgs, ReasonArg};
 use crate::client::ApiClient;
+use crate::client::args::csv_file::{Lines, delimiter, open};
 use crate::print::{EXIT_REFUSED, plural, print, print_stderr, refused};
 
 /// Addresses in one message of the call.
@@ -147,8 +146,6 @@ fn messages(
     })
 }
 
-type Lines = Box<dyn BufRead + Send>;
-
 /// A file whose lines end in LF, and of which none is empty: the CSV reader counts others wrong.
 struct Numbered {
     file: Lines,
@@ -171,34 +168,6 @@ impl Read for Numbered {
         }
         self.line = Cursor::new(line);
         self.line.read(buffer)
-    }
-}
-
-fn open(file: &Path) -> anyhow::Result<Lines> {
-    let mut lines: Lines = match file == Path::new("-") {
-        true => Box::new(BufReader::new(std::io::stdin())),
-        false => {
-            let opened = File::open(file).with_context(|| format!("open {}", file.display()))?;
-            Box::new(BufReader::new(opened))
-        }
-    };
-    let read = lines.fill_buf().with_context(|| format!("read {}", file.display()))?;
-    if let Some(kind) = unreadable(read) {
-        anyhow::bail!("{} is {kind}; save it as CSV in UTF-8", file.display());
-    }
-    if read.starts_with(b"\xef\xbb\xbf") {
-        lines.consume(3);
-    }
-    Ok(lines)
-}
-
-/// The kind of file that has this beginning, if it is one that cannot be read.
-fn unreadable(beginning: &[u8]) -> Option<&'static str> {
-    match beginning {
-        // As Excel saves "Unicode text".
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("UTF-16"),
-        [b'P', b'K', 3, 4, ..] => Some("an Excel workbook or a ZIP archive"),
-        _ => None,
     }
 }
 
@@ -329,17 +298,6 @@ impl Iterator for Addresses {
     }
 }
 
-/// The column separator of a file with this beginning: a comma, or what spreadsheets use in some countries.
-fn delimiter(beginning: &[u8]) -> u8 {
-    let line = beginning.split(|octet| *octet == b'\n').next();
-    let count = |delimiter: u8| {
-        let found = line.unwrap_or_default().iter();
-        found.filter(|octet| **octet == delimiter).count()
-    };
-    let delimiters = [b'\t', b';', b','];
-    delimiters.into_iter().max_by_key(|one| count(*one)).unwrap_or(b',')
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -401,14 +359,6 @@ mod tests {
         let japanese = "名前,メール\nAnn,ann@b.example\n";
         let mut chosen = addresses(japanese, &["--column", "メール"], &skipped).unwrap();
         assert_eq!(chosen.next().unwrap().recipient, "ann@b.example");
-    }
-
-    #[test]
-    fn a_file_of_another_kind_is_named() {
-        assert_eq!(unreadable(b"\xff\xfe"), Some("UTF-16"));
-        let workbook = unreadable(b"PK\x03\x04\x14");
-        assert!(workbook.unwrap().contains("Excel"));
-        assert_eq!(unreadable(b"email\n"), None);
     }
 
     #[test]
