@@ -24,7 +24,7 @@ SDK = Path(__file__).resolve().parent.parent
 TRIAL = Path(os.environ["TRIAL"])
 SERVER = os.environ["POSTRIDER_SERVER"].removeprefix("http://")
 LANGUAGES = ["python", "typescript", "go"]
-# Each scenario sends this many single messages, and three more to "partial", "personal", "batch0" and "batch1".
+# Each scenario sends this many single messages, and four more to "partial", "personal", "batch0" and "batch1".
 MESSAGES = 100
 EVENTS_BEFORE_CUT = 60
 PATIENCE = 120

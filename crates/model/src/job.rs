@@ -141,7 +141,7 @@ pub struct Job {
     pub body_size: u64,
     /// Whether the body has placeholders for the recipient's tracking token. The checksum covers the placeholders.
     pub is_tracked: bool,
-    /// The recipient's values for the gaps in the body. Empty if it has none.
+    /// The recipient's values for the blanks in the body. Empty if it has none.
     pub values: Vec<Bytes>,
     /// Why the job waits in the queue. A worker clears it when it pulls the job.
     pub postponed_for: Option<Postponement>,

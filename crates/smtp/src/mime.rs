@@ -1,7 +1,7 @@
 //! Changes how a message is encoded, and not what it says.
 //!
 //! [`with_crlf`] normalises line ends. [`fit_lines`] repairs long lines and NUL bytes. [`rewrite_text`] lets its caller
-//! replace the text and the HTML, and leave gaps in them for [`fill_gaps`].
+//! replace the text and the HTML, and leave blanks in them for [`fill_blanks`].
 //!
 //! [`to_seven_bit`] converts 8-bit bodies to 7 bits, for servers without 8BITMIME (RFC 6152 section 3).
 //! Text becomes quoted-printable. Everything else, and text that is mostly not ASCII, becomes base64. Parts in ASCII
@@ -14,7 +14,7 @@
 //! 2.1), so 8-bit content in them is an obstacle.
 
 mod encoding;
-mod gaps;
+mod blanks;
 mod header;
 mod line_ends;
 mod long_lines;
@@ -26,7 +26,7 @@ mod text;
 use std::borrow::Cow;
 
 use encoding::Encoding;
-pub use gaps::{GappedText, escape_html, fill_gaps, size_in_gap};
+pub use blanks::{TextWithBlanks, escape_html, fill_blanks, size_in_blank};
 use header::{Fields, MediaType};
 pub use line_ends::with_crlf;
 pub use long_lines::{LINE_LIMIT, fit_lines};

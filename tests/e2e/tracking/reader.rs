@@ -71,15 +71,22 @@ impl Reader {
         setup.allowing("tracked links redirect without the queue: nothing is recorded, and no tenant is blocked")
     }
 
+    /// The messages that have arrived so far.
+    pub(super) fn received(&self) -> anyhow::Result<Vec<Vec<u8>>> {
+        let mut messages = Vec::new();
+        for file in std::fs::read_dir(self.inbox.path())? {
+            let file = file?.path();
+            if file.extension().is_some_and(|extension| extension == "eml") {
+                messages.push(std::fs::read(file)?);
+            }
+        }
+        Ok(messages)
+    }
+
     /// Waits for the message with this subject and recipient.
     pub(super) async fn open(&self, subject: &str, recipient: &str) -> anyhow::Result<Urls> {
         let html = eventually(&format!("{subject} reaches {recipient}"), PATIENCE, async || {
-            for file in std::fs::read_dir(self.inbox.path())? {
-                let file = file?.path();
-                if file.extension().is_none_or(|extension| extension != "eml") {
-                    continue;
-                }
-                let bytes = std::fs::read(file)?;
+            for bytes in self.received()? {
                 // A file is empty until the simulator has written it.
                 let Some(mail) = MessageParser::default().parse(&bytes) else {
                     continue;

@@ -1,7 +1,7 @@
 //! Replaces the text or the HTML of a message. All other bytes stay.
 
 use super::encoding::{Encoding, decode};
-use super::gaps::GappedText;
+use super::blanks::TextWithBlanks;
 use super::header::{self, Fields};
 use super::{DEPTH_LIMIT, Role, multipart};
 
@@ -19,7 +19,7 @@ pub struct TextPart<'a> {
     pub is_html: bool,
 }
 
-/// [`rewrite_text`] for HTML without gaps. `rewrite` gets the HTML and its charset.
+/// [`rewrite_text`] for HTML without blanks. `rewrite` gets the HTML and its charset.
 pub fn rewrite_html(
     message: &[u8],
     word: &[u8],
@@ -37,7 +37,7 @@ pub fn rewrite_text(
     message: &[u8],
     subtypes: &[&str],
     word: &[u8],
-    mut rewrite: impl FnMut(TextPart<'_>) -> Option<GappedText>,
+    mut rewrite: impl FnMut(TextPart<'_>) -> Option<TextWithBlanks>,
 ) -> Option<Vec<u8>> {
     let mut parts = Vec::new();
     find_text(message, subtypes, Role::Message, DEPTH_LIMIT, &mut parts);

@@ -1,4 +1,4 @@
-//! Makes a recipient's own copy of a stored body: with its token in tracked links (ADR 59), and its values in the gaps
+//! Makes a recipient's own copy of a stored body: with its token in tracked links (ADR 59), and its values in the blanks
 //! (ADR 75).
 //!
 //! Invariant: a copy is made from its job alone, and the values come last, so that nothing reads them again.
@@ -6,13 +6,13 @@
 #[cfg(test)]
 mod tests;
 
-use api::internal::gap_piece::Content;
-use api::internal::{Gap, GapLink};
+use api::internal::blank_piece::Content;
+use api::internal::{Blank, BlankLink};
 use bytes::Bytes;
 use model::{DirectoryRecord, Job, RecipientKey, TrackingSettings};
 use prost::Message as _;
 use records::Directory;
-use smtp::mime::{escape_html, fill_gaps};
+use smtp::mime::{escape_html, fill_blanks};
 use tokens::{Keys, Purpose, Token};
 use tracking::{LinkKeys, Mail, PLACEHOLDER, Rewriter};
 
@@ -26,7 +26,7 @@ pub(crate) struct Copier {
 }
 
 impl Copier {
-    /// The copy of `body` for `job`. If a gap cannot be read, the gaps stay open, and the copy cannot be sent.
+    /// The copy of `body` for `job`. If a blank cannot be read, the blanks stay open, and the copy cannot be sent.
     pub(crate) fn copy(&self, job: &Job, body: Bytes) -> Bytes {
         if !job.has_own_copy() {
             return body;
@@ -42,7 +42,7 @@ impl Copier {
         if job.values.is_empty() {
             return body;
         }
-        let rewriter = |link: &GapLink| {
+        let rewriter = |link: &BlankLink| {
             let settings = self.directory.tenant(&job.tenant, |tenant| tenant.tracking.clone());
             rewriter(job, link, self.link_keys.clone()?, settings.unwrap_or_default())
         };
@@ -58,18 +58,18 @@ impl Copier {
     }
 }
 
-/// Fills the gaps of `body`. `new_rewriter` is called for the first link, because all links of a message have the same options.
+/// Fills the blanks of `body`. `new_rewriter` is called for the first link, because all links of a message have the same options.
 fn with_values(
     body: &[u8],
     job: &Job,
     token: &str,
-    new_rewriter: impl Fn(&GapLink) -> Option<Rewriter>,
+    new_rewriter: impl Fn(&BlankLink) -> Option<Rewriter>,
 ) -> Option<Vec<u8>> {
     let mut rewriter = None;
-    fill_gaps(body, |label| {
-        let gap = Gap::decode(label).ok()?;
-        let text = text(&gap, &job.values)?;
-        let tracked = gap.link.and_then(|link| {
+    fill_blanks(body, |label| {
+        let blank = Blank::decode(label).ok()?;
+        let text = text(&blank, &job.values)?;
+        let tracked = blank.link.and_then(|link| {
             let rewriter = rewriter.get_or_insert_with(|| new_rewriter(&link)).as_ref()?;
             rewriter.link(&text, link.quote.first().copied(), "utf-8", token)
         });
@@ -77,11 +77,11 @@ fn with_values(
     })
 }
 
-/// The pieces of `gap`, joined.
-fn text(gap: &Gap, values: &[Bytes]) -> Option<Vec<u8>> {
+/// The pieces of `blank`, joined.
+fn text(blank: &Blank, values: &[Bytes]) -> Option<Vec<u8>> {
     let value = |index: &u32| values.get(*index as usize);
     let mut joined = Vec::new();
-    for piece in &gap.pieces {
+    for piece in &blank.pieces {
         match piece.content.as_ref()? {
             Content::Text(text) => joined.extend_from_slice(text),
             Content::Value(index) => joined.extend_from_slice(value(index)?),
@@ -94,7 +94,7 @@ fn text(gap: &Gap, values: &[Bytes]) -> Option<Vec<u8>> {
 /// Signs the links of `job` as ingest has signed those without values.
 fn rewriter(
     job: &Job,
-    link: &GapLink,
+    link: &BlankLink,
     keys: LinkKeys,
     settings: TrackingSettings,
 ) -> Option<Rewriter> {

@@ -1,15 +1,15 @@
-//! Turns the placeholders in the text and the HTML of a message into gaps, which a worker fills (ADR 75).
+//! Turns the placeholders in the text and the HTML of a message into blanks, which a worker fills (ADR 75).
 //!
 //! Placeholders and links are both found in the sender's own text, so neither is ever found inside the other's result.
 
 use std::collections::HashSet;
 use std::ops::Range;
 
-use api::internal::gap_piece::Content;
-use api::internal::{Gap, GapLink, GapPiece};
+use api::internal::blank_piece::Content;
+use api::internal::{Blank, BlankLink, BlankPiece};
 use bytes::Bytes;
 use prost::Message as _;
-use smtp::mime::{GappedText, TextPart, escape_html, rewrite_text, size_in_gap};
+use smtp::mime::{TextWithBlanks, TextPart, escape_html, rewrite_text, size_in_blank};
 use tracking::{Edit, MAX_URL_BYTES, PLACEHOLDER, Rewriter};
 
 use super::placeholders::Placeholders;
@@ -17,10 +17,10 @@ use super::placeholders::Placeholders;
 /// The one body that all recipients of a message share.
 #[derive(Debug, Default)]
 pub(crate) struct Template {
-    /// Canonical MIME, with gaps.
+    /// Canonical MIME, with blanks.
     pub(crate) bytes: Bytes,
     /// The placeholders that it had. A job has their values in this order.
-    pub(crate) slots: Vec<Slot>,
+    pub(crate) variables: Vec<Variable>,
     /// The size of a copy in which every value is empty.
     pub(crate) size: usize,
     /// The most bytes that a worker adds by tracking the links that have values.
@@ -31,16 +31,16 @@ pub(crate) struct Template {
 
 /// A placeholder, and the number of places that get its value.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(crate) struct Variable {
     pub(crate) placeholder: String,
     plain: usize,
     escaped: usize,
 }
 
-impl Slot {
+impl Variable {
     /// The bytes that `value` adds to a copy.
     pub(crate) fn size(&self, value: &[u8]) -> usize {
-        self.plain * size_in_gap(value) + self.escaped * size_in_gap(&escape_html(value))
+        self.plain * size_in_blank(value) + self.escaped * size_in_blank(&escape_html(value))
     }
 }
 
@@ -70,13 +70,13 @@ struct Cutter<'a> {
     unescaped: &'a HashSet<String>,
     rewriter: Option<Rewriter>,
     template: Template,
-    /// The bytes of the gaps that no copy has.
+    /// The bytes of the blanks that no copy has.
     label_bytes: usize,
 }
 
 impl Cutter<'_> {
     /// The new text of `part`. `None` if it stays as it is.
-    fn cut(&mut self, part: TextPart<'_>) -> Option<GappedText> {
+    fn cut(&mut self, part: TextPart<'_>) -> Option<TextWithBlanks> {
         let placeholders = self.placeholders;
         let found: Vec<_> = placeholders.find(part.text).collect();
         let rewriter = self.rewriter.as_mut().filter(|_| part.is_html);
@@ -90,7 +90,7 @@ impl Cutter<'_> {
             return None;
         }
         self.template.is_tracked |= !edits.is_empty();
-        let (mut out, mut copied) = (GappedText::default(), 0);
+        let (mut out, mut copied) = (TextWithBlanks::default(), 0);
         for (place, edit) in edits {
             self.copy(part, &found, copied..place.start, &mut out);
             copied = place.end;
@@ -98,7 +98,7 @@ impl Cutter<'_> {
                 Edit::Write(text) => out.push_text(text.as_bytes()),
                 Edit::Later { quote } => {
                     let pieces = self.pieces(part, &found, place);
-                    self.push_gap(pieces, self.link(quote), &mut out);
+                    self.push_blank(pieces, self.link(quote), &mut out);
                     self.template.link_bytes += MAX_URL_BYTES;
                 }
             }
@@ -107,19 +107,19 @@ impl Cutter<'_> {
         Some(out)
     }
 
-    /// Copies a `place` of `part`, with a gap for each placeholder.
+    /// Copies a `place` of `part`, with a blank for each placeholder.
     fn copy(
         &mut self,
         part: TextPart<'_>,
         found: &Found<'_>,
         place: Range<usize>,
-        out: &mut GappedText,
+        out: &mut TextWithBlanks,
     ) {
         for piece in self.pieces(part, found, place) {
             match piece {
                 Content::Text(text) => out.push_text(&text),
                 Content::Value(_) | Content::EscapedValue(_) => {
-                    self.push_gap(vec![piece], None, out);
+                    self.push_blank(vec![piece], None, out);
                 }
             }
         }
@@ -140,38 +140,38 @@ impl Cutter<'_> {
 
     /// Counts a use of `placeholder` in `part`.
     fn value(&mut self, placeholder: &str, part: TextPart<'_>) -> Content {
-        let slots = &mut self.template.slots;
-        let known = slots.iter().position(|slot| slot.placeholder == placeholder);
+        let variables = &mut self.template.variables;
+        let known = variables.iter().position(|variable| variable.placeholder == placeholder);
         let index = known.unwrap_or_else(|| {
-            slots.push(Slot { placeholder: placeholder.to_owned(), plain: 0, escaped: 0 });
-            slots.len() - 1
+            variables.push(Variable { placeholder: placeholder.to_owned(), plain: 0, escaped: 0 });
+            variables.len() - 1
         });
         if part.is_html && !self.unescaped.contains(placeholder) {
-            slots[index].escaped += 1;
+            variables[index].escaped += 1;
             return Content::EscapedValue(index as u32);
         }
-        slots[index].plain += 1;
+        variables[index].plain += 1;
         Content::Value(index as u32)
     }
 
-    fn link(&self, quote: Option<u8>) -> Option<GapLink> {
-        self.rewriter.as_ref().map(|rewriter| GapLink {
+    fn link(&self, quote: Option<u8>) -> Option<BlankLink> {
+        self.rewriter.as_ref().map(|rewriter| BlankLink {
             base_url: rewriter.base().to_string(),
             is_individual: rewriter.mail().is_individual,
             quote: quote.into_iter().collect(),
         })
     }
 
-    fn push_gap(&mut self, pieces: Vec<Content>, link: Option<GapLink>, out: &mut GappedText) {
+    fn push_blank(&mut self, pieces: Vec<Content>, link: Option<BlankLink>, out: &mut TextWithBlanks) {
         let text_bytes = pieces.iter().map(|piece| match piece {
             Content::Text(text) => text.len(),
             Content::Value(_) | Content::EscapedValue(_) => 0,
         });
         let text_bytes: usize = text_bytes.sum();
-        let pieces = pieces.into_iter().map(|piece| GapPiece { content: Some(piece) }).collect();
-        let label = Gap { pieces, link }.encode_to_vec();
-        self.label_bytes += GappedText::stored_size(label.len()) - text_bytes;
-        out.push_gap(label);
+        let pieces = pieces.into_iter().map(|piece| BlankPiece { content: Some(piece) }).collect();
+        let label = Blank { pieces, link }.encode_to_vec();
+        self.label_bytes += TextWithBlanks::stored_size(label.len()) - text_bytes;
+        out.push_blank(label);
     }
 }
 

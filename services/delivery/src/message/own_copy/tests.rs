@@ -1,5 +1,5 @@
-use api::internal::GapPiece;
-use smtp::mime::{GappedText, rewrite_html, rewrite_text};
+use api::internal::BlankPiece;
+use smtp::mime::{TextWithBlanks, rewrite_html, rewrite_text};
 use tracking::Link;
 
 use super::*;
@@ -11,14 +11,14 @@ fn keys() -> LinkKeys {
     LinkKeys::new(&[1; 32], &[])
 }
 
-/// The HTML of a copy whose body is one gap.
-fn filled(pieces: Vec<Content>, link: Option<GapLink>, value: &str) -> Option<String> {
-    let pieces = pieces.into_iter().map(|piece| GapPiece { content: Some(piece) }).collect();
-    let label = Gap { pieces, link }.encode_to_vec();
+/// The HTML of a copy whose body is one blank.
+fn filled(pieces: Vec<Content>, link: Option<BlankLink>, value: &str) -> Option<String> {
+    let pieces = pieces.into_iter().map(|piece| BlankPiece { content: Some(piece) }).collect();
+    let label = Blank { pieces, link }.encode_to_vec();
     let message = b"Content-Type: text/html; charset=utf-8\r\n\r\nold\r\n";
     let stored = rewrite_text(message, &["html"], PLACEHOLDER.as_bytes(), |_| {
-        let mut text = GappedText::default();
-        text.push_gap(label.clone());
+        let mut text = TextWithBlanks::default();
+        text.push_blank(label.clone());
         Some(text)
     });
     let mut job = job();
@@ -26,7 +26,7 @@ fn filled(pieces: Vec<Content>, link: Option<GapLink>, value: &str) -> Option<St
     job.recipient_header = "To: a@b.example\r\nList-Unsubscribe:\r\n <https://shop.example/bye?7>\r\n".into();
     let exempt_hosts = vec!["app.example".parse().unwrap()];
     let settings = TrackingSettings { exempt_hosts, ..TrackingSettings::default() };
-    let new_rewriter = |link: &GapLink| rewriter(&job, link, keys(), settings.clone());
+    let new_rewriter = |link: &BlankLink| rewriter(&job, link, keys(), settings.clone());
     let copy = with_values(&stored.unwrap(), &job, "token", new_rewriter)?;
     let mut read = None;
     rewrite_html(&copy, PLACEHOLDER.as_bytes(), |html, _| {
@@ -37,12 +37,12 @@ fn filled(pieces: Vec<Content>, link: Option<GapLink>, value: &str) -> Option<St
 }
 
 fn href(pieces: Vec<Content>, value: &str) -> String {
-    let link = GapLink { base_url: BASE.into(), is_individual: true, quote: "\"".into() };
+    let link = BlankLink { base_url: BASE.into(), is_individual: true, quote: "\"".into() };
     filled(pieces, Some(link), value).unwrap()
 }
 
 #[test]
-fn a_value_is_escaped_only_where_its_gap_says_so() {
+fn a_value_is_escaped_only_where_its_blank_says_so() {
     let pieces = vec![Content::Value(0), Content::Text(" ".into()), Content::EscapedValue(0)];
     assert_eq!(filled(pieces, None, "<Zoë>").unwrap(), "<Zoë> &lt;Zoë&gt;");
     assert_eq!(filled(vec![Content::Value(1)], None, "Ann"), None);

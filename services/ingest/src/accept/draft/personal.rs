@@ -65,7 +65,7 @@ impl Personal {
         let submitted = form.without_varying_fields(composed).into();
         let mut personal = Self { form, submitted, readers: HashMap::new() };
         let template = personal.template(None);
-        if personal.form.has_gaps && template.slots.is_empty() {
+        if personal.form.has_blanks && template.variables.is_empty() {
             let problem = "make the body a file or sign it, so its placeholders cannot be filled in; remove \
                            Content-Disposition or ARC-Message-Signature";
             violations.add("parts.headers", problem);
@@ -92,8 +92,8 @@ impl Personal {
             return if first.given == given { Ok(()) } else { Err(problem.to_owned()) };
         }
         let mut violations = Violations::default();
-        let copy = OwnCopy::build(&self.form, &given, tags, &template.slots, &mut violations);
-        let sizes = template.slots.iter().zip(&copy.values).map(|(slot, value)| slot.size(value));
+        let copy = OwnCopy::build(&self.form, &given, tags, &template.variables, &mut violations);
+        let sizes = template.variables.iter().zip(&copy.values).map(|(variable, value)| variable.size(value));
         let growth: usize = sizes.sum();
         let added_bytes = growth + copy.fields.len();
         if growth > GROWTH_LIMIT {
@@ -111,7 +111,7 @@ impl Personal {
         Ok(())
     }
 
-    /// The body to store. A `rewriter` adds tracking. The slots are the same with it and without.
+    /// The body to store. A `rewriter` adds tracking. The variables are the same with it and without.
     pub(crate) fn template(&self, rewriter: Option<Rewriter>) -> Template {
         let Form { placeholders, unescaped, .. } = &self.form;
         let message = self.form.without_varying_subject(&self.submitted);
@@ -140,6 +140,6 @@ impl Personal {
         template: &Template,
     ) -> Option<OwnCopy> {
         let (given, checked) = (&self.reader(address)?.given, &mut Violations::default());
-        Some(OwnCopy::build(&self.form, given, tags, &template.slots, checked))
+        Some(OwnCopy::build(&self.form, given, tags, &template.variables, checked))
     }
 }

@@ -10,7 +10,7 @@ use super::form::Form;
 use crate::accept::labels::check_tags;
 use crate::content::compose::{decoded, fields_at, reply_to_field, subject_field, text_with_crlf};
 use crate::content::raw::is_option;
-use crate::content::template::Slot;
+use crate::content::template::Variable;
 
 /// The maximum bytes of a recipient's values for the body. They are stored in its job.
 const VALUES_LIMIT: usize = 64 << 10;
@@ -26,7 +26,7 @@ pub(crate) struct OwnCopy {
     pub(super) subject: Option<String>,
     /// With those of the message.
     pub(crate) tags: BTreeMap<String, String>,
-    /// One for each slot of the template.
+    /// One for each variable of the template.
     pub(crate) values: Vec<Bytes>,
 }
 
@@ -36,7 +36,7 @@ impl OwnCopy {
         form: &Form,
         given: &Personalization,
         tags: &BTreeMap<String, String>,
-        slots: &[Slot],
+        variables: &[Variable],
         violations: &mut Violations,
     ) -> Self {
         let (room, missing) = (Some(TEXTS_LIMIT), HashSet::new());
@@ -45,7 +45,7 @@ impl OwnCopy {
         let reply_to = filler.reply_to();
         let headers = filler.headers();
         let tags = filler.tags(tags);
-        let values = filler.values(slots);
+        let values = filler.values(variables);
         let fields = [
             subject.as_ref().map(|text| subject_field(text, violations)).unwrap_or_default(),
             reply_to_field(&reply_to, violations),
@@ -120,8 +120,8 @@ impl<'a> Filler<'a> {
         all.map_while(fill).collect()
     }
 
-    fn values(&mut self, slots: &[Slot]) -> Vec<Bytes> {
-        let values = slots.iter().map(|slot| self.value(&slot.placeholder).unwrap_or_default());
+    fn values(&mut self, variables: &[Variable]) -> Vec<Bytes> {
+        let values = variables.iter().map(|variable| self.value(&variable.placeholder).unwrap_or_default());
         let values: Vec<&str> = values.collect();
         let bytes: usize = values.iter().map(|value| value.len()).sum();
         if bytes > VALUES_LIMIT {

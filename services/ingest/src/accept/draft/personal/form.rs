@@ -16,7 +16,7 @@ const PLACEHOLDERS_LIMIT: usize = 1000;
 /// The maximum bytes of one.
 const PLACEHOLDER_BYTES_LIMIT: usize = 100;
 /// The most places with a placeholder in the text and the HTML together.
-const GAPS_LIMIT: usize = 10_000;
+const BLANKS_LIMIT: usize = 10_000;
 
 /// The parts of a request from which each recipient's copy is built.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct Form {
     pub(super) default_values: BTreeMap<String, String>,
     pub(super) unescaped: HashSet<String>,
     /// Whether the text or the HTML has a placeholder.
-    pub(super) has_gaps: bool,
+    pub(super) has_blanks: bool,
     /// The message's subject, if the subjects of the copies differ.
     pub(super) subject: Option<String>,
     /// Empty unless it differs.
@@ -50,7 +50,7 @@ impl Form {
             violations.add("personalizations", problem);
             return None;
         };
-        let has_gaps = check_places(parts, &placeholders, violations)?;
+        let has_blanks = check_places(parts, &placeholders, violations)?;
         let warning = check_braces(parts, &placeholders, violations);
         let personalizations = std::mem::take(&mut request.personalizations);
         let varying = varying_names(parts, &personalizations, &placeholders);
@@ -72,7 +72,7 @@ impl Form {
             unescaped: std::mem::take(&mut request.unescaped_placeholders).into_iter().collect(),
             personalizations,
             placeholders,
-            has_gaps,
+            has_blanks,
             reply_to,
             varying,
             warning,
@@ -163,14 +163,14 @@ fn check_places(
         violations.add("parts.from", problem);
     }
     let bodies = [&parts.text, &parts.html].into_iter();
-    let gaps = bodies.flat_map(|body| placeholders.find(body.as_bytes()));
-    let gaps = gaps.take(GAPS_LIMIT + 1).count();
-    if gaps > GAPS_LIMIT {
-        let problem = format!("has placeholders in more than {GAPS_LIMIT} places; use fewer");
+    let blanks = bodies.flat_map(|body| placeholders.find(body.as_bytes()));
+    let blanks = blanks.take(BLANKS_LIMIT + 1).count();
+    if blanks > BLANKS_LIMIT {
+        let problem = format!("has placeholders in more than {BLANKS_LIMIT} places; use fewer");
         violations.add("parts", problem);
         return None;
     }
-    Some(gaps > 0)
+    Some(blanks > 0)
 }
 
 /// Looks at words such as `{{name}}`. Refuses one whose placeholder lacks the braces, because every "name" in the message
@@ -185,7 +185,7 @@ fn check_braces(
         (1..PLACEHOLDER_BYTES_LIMIT).contains(&name.len()) && name.chars().all(is_letter)
     };
     let texts = [&parts.subject, &parts.text, &parts.html].into_iter();
-    let opened = texts.flat_map(|text| text.split("{{").skip(1)).take(GAPS_LIMIT);
+    let opened = texts.flat_map(|text| text.split("{{").skip(1)).take(BLANKS_LIMIT);
     let names = opened.filter_map(|rest| Some(rest.split_once("}}")?.0)).filter(is_name);
     let names: BTreeSet<&str> = names.collect();
     let mut warning = None;

@@ -1,9 +1,9 @@
-//! Gaps in the text of a stored message, which are filled for each recipient (ADR 75).
+//! Blanks in the text of a stored message, which are filled for each recipient (ADR 75).
 //!
-//! A gap stands between two soft line breaks of quoted-printable. So its content is encoded alone, and the rest of the
+//! A blank stands between two soft line breaks of quoted-printable. So its content is encoded alone, and the rest of the
 //! message is only copied. It is a NUL, the length of its label in four bytes, and the label, which only the caller reads.
 //!
-//! Invariant: canonical MIME has no NUL. So no text can imitate a gap, and a message with an open gap cannot be sent.
+//! Invariant: canonical MIME has no NUL. So no text can imitate a blank, and a message with an open blank cannot be sent.
 
 use std::borrow::Cow;
 
@@ -16,14 +16,14 @@ const LENGTH_BYTES: usize = size_of::<u32>();
 
 /// The new text of a part, not yet encoded.
 #[derive(Debug, Default)]
-pub struct GappedText {
+pub struct TextWithBlanks {
     text: Vec<u8>,
-    /// The offset in `text` and the label of each gap.
-    gaps: Vec<(usize, Vec<u8>)>,
+    /// The offset in `text` and the label of each blank.
+    blanks: Vec<(usize, Vec<u8>)>,
 }
 
-impl GappedText {
-    /// The bytes that a gap with a label of this length takes in the stored message, and not in a copy.
+impl TextWithBlanks {
+    /// The bytes that a blank with a label of this length takes in the stored message, and not in a copy.
     pub fn stored_size(label: usize) -> usize {
         1 + LENGTH_BYTES + label
     }
@@ -33,9 +33,9 @@ impl GappedText {
         self.text.extend_from_slice(text);
     }
 
-    /// Appends a gap. [`fill_gaps`] passes `label` to its caller.
-    pub fn push_gap(&mut self, label: Vec<u8>) {
-        self.gaps.push((self.text.len(), label));
+    /// Appends a blank. [`fill_blanks`] passes `label` to its caller.
+    pub fn push_blank(&mut self, label: Vec<u8>) {
+        self.blanks.push((self.text.len(), label));
     }
 
     pub(super) fn text(&self) -> &[u8] {
@@ -45,7 +45,7 @@ impl GappedText {
     /// Writes it as quoted-printable, with `word` never split by a line break.
     pub(super) fn write(&self, word: &[u8], out: &mut Vec<u8>) {
         let mut written = 0;
-        for (at, label) in &self.gaps {
+        for (at, label) in &self.blanks {
             quoted_printable_around(word, &self.text[written..*at], out);
             if !out.ends_with(b"\r\n") {
                 out.extend_from_slice(SOFT_BREAK);
@@ -60,15 +60,15 @@ impl GappedText {
     }
 }
 
-impl From<Vec<u8>> for GappedText {
+impl From<Vec<u8>> for TextWithBlanks {
     fn from(text: Vec<u8>) -> Self {
-        Self { text, gaps: Vec::new() }
+        Self { text, blanks: Vec::new() }
     }
 }
 
-/// Copies `message`, and puts into each gap the text that `content` returns for its label. That text is not searched for
-/// gaps. `None` if a gap is cut off, or if `content` returns `None`.
-pub fn fill_gaps(
+/// Copies `message`, and puts into each blank the text that `content` returns for its label. That text is not searched for
+/// blanks. `None` if a blank is cut off, or if `content` returns `None`.
+pub fn fill_blanks(
     mut message: &[u8],
     mut content: impl FnMut(&[u8]) -> Option<Vec<u8>>,
 ) -> Option<Vec<u8>> {
@@ -84,8 +84,8 @@ pub fn fill_gaps(
     Some(out)
 }
 
-/// The bytes that `text` takes in a gap.
-pub fn size_in_gap(text: &[u8]) -> usize {
+/// The bytes that `text` takes in a blank.
+pub fn size_in_blank(text: &[u8]) -> usize {
     let mut encoded = Vec::with_capacity(text.len());
     quoted_printable_piece(text, &mut encoded);
     encoded.len()
@@ -127,11 +127,11 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_that_is_cut_off_or_unknown_gives_no_message() {
+    fn a_blank_that_is_cut_off_or_unknown_gives_no_message() {
         let content = |label: &[u8]| (label == b"a").then(|| b"\0".to_vec());
-        assert_eq!(fill_gaps(b"\0\0\0\0\x01a=\r\n", content).unwrap(), b"=00=\r\n");
+        assert_eq!(fill_blanks(b"\0\0\0\0\x01a=\r\n", content).unwrap(), b"=00=\r\n");
         for message in [&b"\0\0"[..], b"\0\0\0\0\x02a", b"\0\0\0\0\x01b"] {
-            assert_eq!(fill_gaps(message, content), None);
+            assert_eq!(fill_blanks(message, content), None);
         }
     }
 
@@ -150,22 +150,22 @@ mod tests {
             let multipart = format!("Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n{PART}\r\n--b--\r\n");
             let message = if is_alone { PART } else { &multipart };
             let stored = rewrite_text(message.as_bytes(), &["plain"], b"word", |_| {
-                let mut gapped = GappedText::from(b"start".to_vec());
+                let mut new = TextWithBlanks::from(b"start".to_vec());
                 for (index, (text, _)) in (0..).zip(&pieces) {
-                    gapped.push_text(text.as_bytes());
-                    gapped.push_gap(vec![index]);
+                    new.push_text(text.as_bytes());
+                    new.push_blank(vec![index]);
                 }
-                gapped.push_text(end.as_bytes());
-                Some(gapped)
+                new.push_text(end.as_bytes());
+                Some(new)
             }).unwrap();
-            let copy = fill_gaps(&stored, |label| Some(pieces[usize::from(label[0])].1.clone().into())).unwrap();
+            let copy = fill_blanks(&stored, |label| Some(pieces[usize::from(label[0])].1.clone().into())).unwrap();
 
             let filled: String = pieces.iter().map(|(text, value)| format!("{text}{value}")).collect();
             let expected = format!("start{filled}{end}");
             let read = MessageParser::default().parse(&copy).unwrap();
             prop_assert_eq!(read.text_part(0).unwrap().text_contents(), Some(expected.as_str()));
-            let values: usize = pieces.iter().map(|(_, value)| size_in_gap(value.as_bytes())).sum();
-            prop_assert_eq!(copy.len(), stored.len() - pieces.len() * GappedText::stored_size(1) + values);
+            let values: usize = pieces.iter().map(|(_, value)| size_in_blank(value.as_bytes())).sum();
+            prop_assert_eq!(copy.len(), stored.len() - pieces.len() * TextWithBlanks::stored_size(1) + values);
             let copy = String::from_utf8(copy).unwrap();
             prop_assert!(copy.is_ascii() && copy.ends_with("\r\n"));
             prop_assert!(copy.lines().all(|line| line.len() <= 76 && !line.ends_with([' ', '\t'])));
