@@ -326,6 +326,7 @@ pub(crate) mod tests {
             is_tracked: false,
             values: Vec::new(),
             postponed_for: None,
+            summary: std::sync::Arc::default(),
         }
     }
 

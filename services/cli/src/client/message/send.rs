@@ -33,8 +33,8 @@ pub struct SendArgs {
     #[arg(long, required_unless_present = "raw")]
     from: Option<String>,
 
-    /// Recipient. Repeat it for more. Recipients do not see each other.
-    #[arg(long, required_unless_present = "recipients", value_name = "ADDRESS")]
+    /// Recipient. Repeat it for more. Recipients do not see each other. Default with --raw: its To, Cc and Bcc.
+    #[arg(long, required_unless_present_any = ["raw", "recipients"], value_name = "ADDRESS")]
     to: Vec<String>,
 
     /// CSV file with a line for each recipient; "-" is standard input. The column "email" has the addresses. In the
@@ -66,9 +66,9 @@ pub struct SendArgs {
     #[arg(long, value_name = "FIELD", conflicts_with = "raw")]
     header: Vec<String>,
 
-    /// Address for replies (Reply-To).
+    /// Address for replies (Reply-To). Repeat it for more.
     #[arg(long, value_name = "ADDRESS", conflicts_with = "raw")]
-    reply_to: Option<String>,
+    reply_to: Vec<String>,
 
     /// Complete message (RFC 5322), from a file or a pipe; "-" is standard input.
     #[arg(long, value_name = "FILE")]
@@ -78,12 +78,12 @@ pub struct SendArgs {
     #[arg(long, value_name = "ADDRESS")]
     sender: Option<String>,
 
-    /// Transactional mail goes before bulk mail. Default: bulk if a header field says so (Precedence: bulk, List-Id,
-    /// List-Unsubscribe-Post), otherwise transactional.
+    /// Transactional mail goes before bulk mail. Default: the class of the API key. Without one, bulk if a header field
+    /// says so (Precedence: bulk, List-Id, List-Unsubscribe-Post), otherwise transactional.
     #[arg(long, value_enum)]
     class: Option<ClassArg>,
 
-    /// Tag that every event of the message will have, name=value. Repeat it for more tags.
+    /// Tag that every event of the message will have: name=value, or only a name. Repeat it for more tags.
     #[arg(long, value_name = "TAG")]
     tag: Vec<String>,
 
@@ -116,6 +116,10 @@ pub struct SendArgs {
     #[arg(long)]
     require_tls: bool,
 
+    /// Check the message and its recipients, but send nothing.
+    #[arg(long)]
+    dry_run: bool,
+
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -123,25 +127,33 @@ pub struct SendArgs {
 /// Submits, and prints the ids. Exit codes: 0 accepted, 2 refused, 75 not accepted now.
 pub(crate) async fn run(args: &SendArgs) -> anyhow::Result<ExitCode> {
     let request = request(args).map_err(refused)?;
-    if let Some(file) = &args.recipients {
-        let lines = csv_file::open(file).map_err(refused)?;
-        let recipients = Recipients::read(lines, &request)
-            .map_err(|error| refused(format!("{}: {error:#}", file.display())))?;
-        let output = args.common.output;
-        let send = async |client: &ApiClient| send_to_all(client, &request, &recipients, output).await;
-        return args.common.server.run(send).await;
-    }
-    let call = async |client: &ApiClient| client.submission().submit(request).await;
-    args.common.run(call, |response, output| Ok(ExitCode::from(show(response.get_ref(), output)))).await
+    let recipients = args.recipients.as_deref().map(|file| read_recipients(file, &request));
+    let (recipients, output) = (recipients.transpose().map_err(refused)?, args.common.output);
+    let send = async |client: &ApiClient| {
+        let exit_code = match &recipients {
+            Some(recipients) => send_to_all(client, &request, recipients, output).await?,
+            None => show(client.submission().submit(request).await?.get_ref(), output),
+        };
+        if args.dry_run {
+            print_stderr("This was a dry run: nothing is sent.");
+        }
+        Ok(ExitCode::from(exit_code))
+    };
+    args.common.server.run(send).await
+}
+
+fn read_recipients(file: &Path, message: &SubmitRequest) -> anyhow::Result<Recipients> {
+    Recipients::read(csv_file::open(file)?, message).with_context(|| file.display().to_string())
 }
 
 /// Submits `message` to the `recipients` of a file, in as many calls as they need. Ends at the first call that fails.
+/// Returns the exit code.
 async fn send_to_all(
     client: &ApiClient,
     message: &SubmitRequest,
     recipients: &Recipients,
     output: Output,
-) -> anyhow::Result<ExitCode> {
+) -> Result<u8, Status> {
     let mut exit_code = 0;
     for (index, (line, personalizations)) in recipients.calls().enumerate() {
         let mut request = SubmitRequest { personalizations, ..message.clone() };
@@ -149,7 +161,7 @@ async fn send_to_all(
             request.idempotency_key += &format!("/{index}");
         }
         let answer = submit_when_possible(client, request).await;
-        if answer.is_err() && index > 0 {
+        if answer.is_err() && index > 0 && !message.dry_run {
             let again = match message.idempotency_key.is_empty() {
                 true => "remove them before you try again",
                 false => "the same command does not send them again",
@@ -158,7 +170,7 @@ async fn send_to_all(
         }
         exit_code = exit_code.max(show(&answer?, output));
     }
-    Ok(ExitCode::from(exit_code))
+    Ok(exit_code)
 }
 
 /// Submits, and waits while the server says that it has queued nothing and will have room soon.
@@ -193,9 +205,8 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         None => Content::Parts(parts(args)?),
     };
     let tag = |text: &String| {
-        let (name, value) =
-            text.split_once('=').with_context(|| format!("--tag {text:?} is not name=value"))?;
-        Ok((name.to_owned(), value.to_owned()))
+        let (name, value) = text.split_once('=').unwrap_or((text, ""));
+        (name.to_owned(), value.to_owned())
     };
     Ok(SubmitRequest {
         class: class.into(),
@@ -203,13 +214,14 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         recipients: args.to.clone(),
         content: Some(content),
         lifetime_seconds: 0,
-        tags: args.tag.iter().map(tag).collect::<anyhow::Result<_>>()?,
+        tags: args.tag.iter().map(tag).collect(),
         campaign: args.campaign.clone().unwrap_or_default(),
         list: args.list.clone().unwrap_or_default(),
         pool: args.pool.clone().unwrap_or_default(),
         idempotency_key: args.idempotency_key.clone().unwrap_or_default(),
         send_at: send_at(args)?.map(api::timestamp_to_wire),
         require_tls: args.require_tls,
+        dry_run: args.dry_run,
         tracking: args.track,
         personalizations: Vec::new(),
         default_values: BTreeMap::new(),
@@ -243,7 +255,7 @@ fn parts(args: &SendArgs) -> anyhow::Result<MessageParts> {
     };
     Ok(MessageParts {
         from: args.from.clone().unwrap_or_default(),
-        reply_to: args.reply_to.clone().unwrap_or_default(),
+        reply_to: args.reply_to.clone(),
         subject: args.subject.clone(),
         text: args.text.clone().unwrap_or_default(),
         html: args.html.clone().unwrap_or_default(),

@@ -175,6 +175,7 @@ mod tests {
             is_tracked: false,
             values: Vec::new(),
             postponed_for: None,
+            summary: std::sync::Arc::default(),
             packing: Packing::Plain,
             body: Body::Inline(Bytes::new()),
         }
