@@ -134,7 +134,7 @@ pub struct Job {
     pub wants_bounce_mail: bool,
     /// W3C trace context of the submission; may be empty.
     pub traceparent: String,
-    /// XXH3-128 over `recipient_header` and the body, in this order; big endian.
+    /// XXH3-128 over `recipient_header`, `values` and the body, in this order; big endian.
     pub checksum: [u8; 16],
     /// Header fields of this copy alone, which precede the body's own; CRLF lines, may be empty.
     pub recipient_header: Bytes,
@@ -146,6 +146,8 @@ pub struct Job {
     pub body_size: u64,
     /// Whether the body has placeholders for the recipient's tracking token. The checksum covers the placeholders.
     pub is_tracked: bool,
+    /// The recipient's values for the blanks in the body. Empty if it has none.
+    pub values: Vec<Bytes>,
     /// Why the job waits in the queue. A worker clears it when it pulls the job.
     pub postponed_for: Option<Postponement>,
 }
@@ -161,11 +163,20 @@ impl Job {
         self.attempt + 1
     }
 
-    /// The checksum of a copy, over its own header fields and the body. It detects damage by disks or programs, but
-    /// not an attacker who can write to the queue.
-    pub fn checksum_of(recipient_header: &[u8], body: &[u8]) -> [u8; 16] {
+    /// Whether its worker changes the stored body for this recipient.
+    pub fn has_own_copy(&self) -> bool {
+        self.is_tracked || !self.values.is_empty()
+    }
+
+    /// The checksum of a copy, over its own header fields and values, and the body. It detects damage by disks or
+    /// programs, but not an attacker who can write to the queue.
+    pub fn checksum_of(recipient_header: &[u8], values: &[Bytes], body: &[u8]) -> [u8; 16] {
         let mut hash = Xxh3::new();
         hash.update(recipient_header);
+        for value in values {
+            hash.update(&(value.len() as u64).to_be_bytes());
+            hash.update(value);
+        }
         hash.update(body);
         hash.digest128().to_be_bytes()
     }

@@ -173,6 +173,7 @@ mod tests {
             recipient_header: Bytes::new(),
             body_size: 0,
             is_tracked: false,
+            values: Vec::new(),
             postponed_for: None,
             summary: std::sync::Arc::default(),
             packing: Packing::Plain,
