@@ -26,6 +26,7 @@ pub fn encode_shard(shard: &SuppressionShard) -> Vec<u8> {
         version: SHARD_VERSION,
         suppressions: shard.suppressions.iter().map(suppression_to_wire).collect(),
         soft_bounces: shard.soft_bounces.iter().map(soft_bounces_to_wire).collect(),
+        is_closed: shard.is_closed,
     };
     wire.encode_to_vec()
 }
@@ -41,6 +42,7 @@ pub fn decode_shard(bytes: Bytes) -> Result<SuppressionShard, DecodeError> {
     Ok(SuppressionShard {
         suppressions: suppressions.collect::<Result<_, _>>()?,
         soft_bounces: soft_bounces.collect::<Result<_, _>>()?,
+        is_closed: wire.is_closed,
     })
 }
 
@@ -279,7 +281,7 @@ mod tests {
             }],
         };
         let shard =
-            SuppressionShard { suppressions: vec![one, global], soft_bounces: vec![counted] };
+            SuppressionShard { suppressions: vec![one, global], soft_bounces: vec![counted], is_closed: true };
         assert_eq!(decode_shard(encode_shard(&shard).into()).unwrap(), shard);
     }
 

@@ -61,7 +61,7 @@ pub use job::{Body, Class, Dsn, Job, Labels, Postponement};
 pub use provider::{Path, Provider, Source};
 pub use sabotage::Sabotage;
 pub use suppression::{
-    Arrival, RecipientEvent, SoftBounce, SoftBounces, Suppression, SuppressionOrigin,
+    Arrival, RecipientEvent, ShardId, SoftBounce, SoftBounces, Suppression, SuppressionOrigin,
     SuppressionReason, SuppressionScope, SuppressionShard,
 };
 pub use tenant::{NameError, Tenant};

@@ -140,13 +140,54 @@ pub struct SoftBounces {
     pub bounces: Vec<SoftBounce>,
 }
 
-/// A part of the suppression list, as it is stored.
+/// The name of a shard. The shards of a list are numbered from 0, in the order in which they were filled.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ShardId {
+    /// The owner of the list. `None`: the list for all tenants.
+    pub tenant: Option<Tenant>,
+    /// Its place in that list.
+    pub number: u32,
+}
+
+impl ShardId {
+    /// The name of the list for all tenants, which no tenant can have.
+    const ALL_TENANTS: &str = "_all";
+
+    /// Reads the form that `Display` writes.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (list, number) = text.split_once('.')?;
+        let tenant = match list {
+            Self::ALL_TENANTS => None,
+            name => Some(name.parse().ok()?),
+        };
+        Some(Self { tenant, number: number.parse().ok()? })
+    }
+}
+
+/// `acme.7`, or `_all.7`.
+impl fmt::Display for ShardId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let list = self.tenant.as_ref().map_or(Self::ALL_TENANTS, Tenant::as_str);
+        write!(f, "{list}.{}", self.number)
+    }
+}
+
+/// A part of one suppression list, as it is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SuppressionShard {
     /// The suppressions in force, and those that ended recently.
     pub suppressions: Vec<Suppression>,
     /// Soft bounces that can lead to more suppressions.
     pub soft_bounces: Vec<SoftBounces>,
+    /// Whether new entries go to a later shard. It stays closed when records leave it.
+    pub is_closed: bool,
+}
+
+impl SuppressionShard {
+    /// The number of its records.
+    pub fn records(&self) -> usize {
+        self.suppressions.len() + self.soft_bounces.len()
+    }
 }
 
 /// The fields of an event that the suppression list needs.

@@ -11,13 +11,17 @@
 //! - Events of one tenant never stop another tenant's mail.
 //! - A repeated event changes nothing.
 
+mod index;
+mod marks;
 mod rules;
 pub mod shard;
+mod shards;
+pub mod share;
 mod soft_bounces;
 mod suppressions;
 
 pub use rules::Rules;
-pub use suppressions::{Mail, SHARDS, Suppressed, Suppressions};
+pub use suppressions::{ENTRY_BYTES, Mail, Suppressed, Suppressions};
 
 #[cfg(test)]
 mod tests;

@@ -3,8 +3,8 @@
 //! Every change can be repeated without effect. If somebody has removed an address, older events do not suppress it
 //! again.
 //!
-//! Invariant: a suppression that only the administrator may end has a record of its own, so nothing that a tenant or
-//! an event adds replaces it.
+//! Invariant: each reason has a record of its own, and so has a suppression that only the administrator may end. So
+//! nothing that is added or removed for one reason ends a suppression for another.
 
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ use model::{
 use crate::rules::{Meaning, meaning};
 use crate::{Rules, soft_bounces};
 
+/// A shard with this many records is closed. However these grow, it stays below the size limit of a NATS message.
+pub const MAX_RECORDS: usize = 128;
 /// How long an ended suppression is kept. Older events suppress nobody.
 pub(crate) const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -27,13 +29,21 @@ fn is_locked(one: &Suppression) -> bool {
         && one.reason == SuppressionReason::Manual
 }
 
+/// Whether two reasons share a record. Only the two kinds of bounce do.
+fn is_same_reason(one: SuppressionReason, other: SuppressionReason) -> bool {
+    use SuppressionReason::{HardBounce, RepeatedSoftBounces};
+    let is_bounce = |reason| matches!(reason, HardBounce | RepeatedSoftBounces);
+    one == other || is_bounce(one) && is_bounce(other)
+}
+
 /// Adds `new`, which was reported at `reported_at`, and returns the current suppression. Adds
-/// nothing if it was removed since then, or if the recipient is already suppressed for as long.
+/// nothing if it was removed since then, or if the recipient is already suppressed for this reason and as long.
 pub fn add(shard: &mut SuppressionShard, new: Suppression, reported_at: Timestamp) -> &Suppression {
     let is_same = |known: &Suppression| {
         known.recipient_key == new.recipient_key
             && known.tenant == new.tenant
             && known.scope == new.scope
+            && is_same_reason(known.reason, new.reason)
             && is_locked(known) == is_locked(&new)
     };
     let Some(index) = shard.suppressions.iter().position(is_same) else {
@@ -66,32 +76,47 @@ fn lasts_as_long(known: &Suppression, new: &Suppression) -> bool {
     }
 }
 
-/// Only the administrator can end this suppression.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Locked;
+/// A request to end suppressions of one recipient.
+#[derive(Debug, Clone)]
+pub struct Removal {
+    /// `None`: the list for all tenants.
+    pub tenant: Option<Tenant>,
+    /// The address or the domain.
+    pub recipient: RecipientKey,
+    /// `None`: every scope.
+    pub scope: Option<SuppressionScope>,
+    /// `None`: every reason.
+    pub reason: Option<SuppressionReason>,
+    /// The origin of the request.
+    pub caller: SuppressionOrigin,
+    /// The time of the request.
+    pub at: Timestamp,
+}
 
-/// Ends the suppressions of a recipient, for one `scope` or for all, and returns their number. Ends none if one of
-/// them is locked for the `caller`.
-pub fn remove(
-    shard: &mut SuppressionShard,
-    tenant: Option<&Tenant>,
-    recipient: RecipientKey,
-    scope: Option<&SuppressionScope>,
-    caller: SuppressionOrigin,
-    now: Timestamp,
-) -> Result<usize, Locked> {
-    let of_recipient = shard.suppressions.iter_mut().filter(|known| {
-        known.recipient_key == recipient
-            && known.tenant.as_ref() == tenant
-            && scope.is_none_or(|scope| known.scope == *scope)
-            && known.is_in_force(now)
-    });
-    let ending: Vec<&mut Suppression> = of_recipient.collect();
-    if caller != SuppressionOrigin::Administrator && ending.iter().any(|known| is_locked(known)) {
-        return Err(Locked);
+impl Removal {
+    /// Whether it asks for a suppression in `shard` that only the administrator can end.
+    pub fn is_forbidden(&self, shard: &SuppressionShard) -> bool {
+        shard.suppressions.iter().any(|known| self.asks_for(known) && !self.may_end(known))
     }
-    let ended = ending.into_iter().map(|known| known.removed_at = Some(now));
-    Ok(ended.count())
+
+    /// Ends the suppressions in `shard` that the caller may end, and returns their number.
+    pub fn apply(&self, shard: &mut SuppressionShard) -> usize {
+        let all = shard.suppressions.iter_mut();
+        let ending = all.filter(|known| self.asks_for(known) && self.may_end(known));
+        ending.map(|known| known.removed_at = Some(self.at)).count()
+    }
+
+    fn asks_for(&self, known: &Suppression) -> bool {
+        known.recipient_key == self.recipient
+            && known.tenant == self.tenant
+            && self.scope.as_ref().is_none_or(|scope| known.scope == *scope)
+            && self.reason.is_none_or(|reason| known.reason == reason)
+            && known.is_in_force(self.at)
+    }
+
+    fn may_end(&self, known: &Suppression) -> bool {
+        self.caller == SuppressionOrigin::Administrator || !is_locked(known)
+    }
 }
 
 /// Applies an event to the suppressions of its recipient.
@@ -103,9 +128,6 @@ pub fn take_in(shard: &mut SuppressionShard, event: &RecipientEvent, rules: &Rul
         Some(Meaning::SoftBounce) => count(shard, event, rules),
         Some(Meaning::Delivered) => delivered(shard, event),
         None => {}
-    }
-    if let Some(address) = &event.recipient {
-        name(shard, &event.tenant, address);
     }
 }
 
@@ -144,6 +166,23 @@ pub fn is_of_interest(event: &RecipientEvent, now: Timestamp) -> bool {
 /// Whether `event` can only reset a count of soft bounces.
 pub fn is_delivery(event: &RecipientEvent) -> bool {
     meaning(event) == Some(Meaning::Delivered)
+}
+
+/// The scope of the records that `event` changes.
+pub fn scope_of(event: &RecipientEvent) -> SuppressionScope {
+    match meaning(event) {
+        Some(Meaning::Suppress(scope, _)) => scope,
+        Some(Meaning::SoftBounce | Meaning::Delivered) | None => SuppressionScope::All,
+    }
+}
+
+/// The earliest time at which a record of `shard` ends, or last changed if it counts soft bounces.
+pub(crate) fn first_end(shard: &SuppressionShard) -> Option<Timestamp> {
+    let ends = shard.suppressions.iter().filter_map(|known| known.removed_at.or(known.expires_at));
+    let changes = shard.soft_bounces.iter().map(|known| {
+        known.bounces.last().map(|bounce| bounce.at).max(known.delivered_at).unwrap_or_default()
+    });
+    ends.chain(changes).min()
 }
 
 /// Removes suppressions that ended some time ago.

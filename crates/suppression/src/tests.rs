@@ -1,9 +1,12 @@
+mod places;
+
 use expect_test::{Expect, expect};
 use model::{
-    BounceClass, Class, EventKind, RecipientEvent, RecipientKey, Suppression, SuppressionOrigin,
+    BounceClass, Class, EventKind, RecipientEvent, RecipientKey, ShardId, Suppression, SuppressionOrigin,
     SuppressionReason, SuppressionScope, SuppressionShard, Tenant, Timestamp,
 };
 
+use crate::shard::Removal;
 use crate::{Mail, Rules, Suppressions, shard};
 
 const DAY: i64 = 24 * 3600;
@@ -54,11 +57,14 @@ fn all(events: &[RecipientEvent]) -> SuppressionShard {
 /// The in-memory list after loading `shard`.
 fn known(shard: &SuppressionShard) -> Suppressions {
     let known = Suppressions::default();
-    known.begin(17);
-    for number in 0..crate::SHARDS {
-        known.learn(number, 1, shard);
-    }
+    let tenant = shard.suppressions.first().map_or(Some(acme()), |one| one.tenant.clone());
+    known.learn(ShardId { tenant, number: 0 }, 1, shard);
     known
+}
+
+/// A request for all of acme's suppressions of ann.
+fn removal(caller: SuppressionOrigin, at: Timestamp) -> Removal {
+    Removal { tenant: Some(acme()), recipient: ann(), scope: None, reason: None, caller, at }
 }
 
 /// Why a message to ann is stopped at `now`.
@@ -217,8 +223,7 @@ fn a_repeated_event_changes_nothing() {
     assert_eq!(twice, once);
 
     // Nor does it undo what somebody has decided since.
-    let removed = shard::remove(&mut twice, Some(&acme()), ann(), None, TENANT, day(2));
-    assert_eq!(removed, Ok(2));
+    assert_eq!(removal(TENANT, day(2)).apply(&mut twice), 2);
     let lifted = twice.clone();
     for event in &events[..2] {
         shard::take_in(&mut twice, event, &Rules::default());
@@ -256,16 +261,14 @@ fn a_suppression_for_all_tenants_stops_everybody_s_mail() {
         let receipt = (tenant, Class::Transactional, "");
         assert!(stopped(&shard, receipt, day(1)).is_some());
     }
-    let removed = shard::remove(&mut shard, Some(&acme()), ann(), None, TENANT, day(1));
-    assert_eq!(removed, Ok(0), "a tenant removes its own alone");
+    let removed = removal(TENANT, day(1)).apply(&mut shard);
+    assert_eq!(removed, 0, "a tenant removes its own alone");
 }
 
 #[test]
 fn a_tenant_cannot_end_a_suppression_of_the_administrator() {
     let receipt = ("acme", Class::Transactional, "");
     let locked = manual(Some(acme()), Some(day(5)));
-    let remove =
-        |shard: &mut _, caller, at| shard::remove(shard, Some(&acme()), ann(), None, caller, at);
     for own_end in [None, Some(day(1)), Some(day(9))] {
         let own = Suppression { origin: TENANT, ..manual(Some(acme()), own_end) };
         for order in [[&own, &locked], [&locked, &own]] {
@@ -273,13 +276,16 @@ fn a_tenant_cannot_end_a_suppression_of_the_administrator() {
             for one in order {
                 shard::add(&mut shard, one.clone(), day(0));
             }
-            assert_eq!(remove(&mut shard, TENANT, day(2)), Err(shard::Locked));
+            assert!(removal(TENANT, day(2)).is_forbidden(&shard));
+            let mut defied = shard.clone();
+            removal(TENANT, day(2)).apply(&mut defied);
+            assert!(stopped(&defied, receipt, day(4)).is_some());
             assert!(stopped(&shard, receipt, day(4)).is_some());
             let is_stopped = stopped(&shard, receipt, day(6)).is_some();
             assert_eq!(is_stopped, own.is_in_force(day(6)));
-            assert!(remove(&mut shard.clone(), TENANT, day(6)).is_ok());
+            assert!(!removal(TENANT, day(6)).is_forbidden(&shard));
 
-            remove(&mut shard, SuppressionOrigin::Administrator, day(2)).unwrap();
+            removal(SuppressionOrigin::Administrator, day(2)).apply(&mut shard);
             assert_eq!(stopped(&shard, receipt, day(3)), None);
         }
     }
@@ -291,8 +297,17 @@ fn a_tenant_can_end_an_unsubscription_that_the_administrator_imported() {
         Suppression { reason: SuppressionReason::Unsubscribe, ..manual(Some(acme()), None) };
     let mut shard = SuppressionShard::default();
     shard::add(&mut shard, imported, day(0));
-    let removed = shard::remove(&mut shard, Some(&acme()), ann(), None, TENANT, day(1));
-    assert_eq!(removed, Ok(1));
+    assert_eq!(removal(TENANT, day(1)).apply(&mut shard), 1);
+}
+
+#[test]
+fn removing_a_complaint_leaves_an_unsubscription() {
+    let newsletter = ("acme", Class::Bulk, "");
+    let mut shard = all(&[event(EventKind::Complained, day(0)), event(EventKind::Unsubscribed, day(1))]);
+    assert_eq!(stopped(&shard, newsletter, day(2)), Some(SuppressionReason::Complaint));
+    let reason = Some(SuppressionReason::Complaint);
+    assert_eq!(Removal { reason, ..removal(TENANT, day(2)) }.apply(&mut shard), 1);
+    assert_eq!(stopped(&shard, newsletter, day(2)), Some(SuppressionReason::Unsubscribe));
 }
 
 #[test]
@@ -332,20 +347,14 @@ fn a_bounce_of_the_wildcard_address_does_not_suppress_its_domain() {
 }
 
 #[test]
-fn a_suppression_gets_its_address_from_any_later_event() {
-    let complaint = event(EventKind::Complained, day(0));
-    let unnamed = known(&all(std::slice::from_ref(&complaint)));
-    assert!(unnamed.lacks_address(&acme(), ann()));
-    assert_eq!(unnamed.unnamed_since(0), Some(day(0)));
-    for kind in [EventKind::Delivered, EventKind::Suppressed, EventKind::Complained] {
-        let named = RecipientEvent {
-            recipient: Some("ann@b.example".parse().unwrap()),
-            ..event(kind, day(1))
-        };
-        let shard = all(&[complaint.clone(), named.clone()]);
-        assert_eq!(shard.suppressions[0].recipient, named.recipient);
-        assert!(!known(&shard).lacks_address(&acme(), ann()));
-    }
+fn a_suppression_gets_its_address_later() {
+    let mut shard = all(&[event(EventKind::Complained, day(0))]);
+    assert!(known(&shard).lacks_address(&acme(), ann()));
+    assert_eq!(known(&shard).unnamed()[0].1, day(0));
+    let address = "ann@b.example".parse().unwrap();
+    shard::name(&mut shard, &acme(), &address);
+    assert_eq!(shard.suppressions[0].recipient, Some(address));
+    assert!(!known(&shard).lacks_address(&acme(), ann()));
 }
 
 #[test]
@@ -364,30 +373,10 @@ fn the_suppression_that_lasts_longer_stands() {
 fn ended_entries_are_forgotten_after_a_month() {
     let (rules, mut shard) = (Rules::default(), all(&[soft_bounce(day(0))]));
     shard::add(&mut shard, manual(Some(acme()), Some(day(5))), day(0));
+    assert_eq!([29, 31].map(|now| known(&shard).untidy(day(now)).len()), [0, 1]);
     shard::tidy(&mut shard, &rules, day(29));
     assert_eq!((shard.suppressions.len(), shard.soft_bounces.len()), (1, 1));
     shard::tidy(&mut shard, &rules, day(36));
     assert_eq!(shard, SuppressionShard::default());
     assert!(!shard::is_of_interest(&soft_bounce(day(0)), day(36)));
-}
-
-/// 160 MiB for ten million: docs/suppression.md.
-#[test]
-fn a_suppression_takes_sixteen_octets_of_memory() {
-    const MANY: usize = 100_000;
-    let known = Suppressions::default();
-    let keys = (0..MANY as u64).map(|number| RecipientKey::from_bytes(number.to_be_bytes()));
-    let mut shards = vec![SuppressionShard::default(); usize::from(crate::SHARDS)];
-    for recipient_key in keys {
-        let one = Suppression { recipient_key, ..manual(Some(acme()), None) };
-        let number = known.shard_of(Some(&acme()), recipient_key);
-        shards[usize::from(number)].suppressions.push(one);
-    }
-    let measured = allocation_counter::measure(|| {
-        for (number, shard) in shards.iter().enumerate() {
-            known.learn(number as u16, 1, shard);
-        }
-    });
-    assert_eq!(known.count(), MANY);
-    assert_eq!(measured.bytes_current, 16 * MANY as i64);
 }

@@ -4,11 +4,13 @@
 //! every process follows it.
 
 mod check;
+mod error;
 mod import;
-pub(crate) mod share;
+mod read;
 mod start;
+mod tidy;
 mod unnamed;
-pub(crate) mod writer;
+mod writer;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,17 +25,17 @@ use api::v1::{
     RemoveSuppressionResponse, Suppression, WhySuppressedRequest, WhySuppressedResponse,
 };
 use futures_util::Stream;
-use model::{RecipientKey, SuppressionShard, Tenant};
+use model::{RecipientKey, ShardId, Tenant};
 use runtime::Tasks;
-use suppression::shard;
+use suppression::shard::Removal;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use self::check::{Target, key, optional_scope, recipient, suppression, target};
+use self::check::{Target, key, optional_reason, optional_scope, recipient, suppression, target};
+pub(crate) use self::error::WriteError;
 use self::import::Import;
-use self::share::Share;
 pub use self::start::SuppressionDeps;
 pub(crate) use self::start::start;
-pub(crate) use self::writer::Writer;
+pub(crate) use self::writer::{Change, Writer};
 
 /// Validates and authorises requests. [`Writer`] does the work.
 pub(crate) struct SuppressionsService {
@@ -61,10 +63,7 @@ impl Suppressions for SuppressionsService {
             ..ImportedAddress::default()
         };
         let new = suppression(one, &target, now)?;
-        let number = self.writer.shard_of(&new);
-        let add = |shard: &mut SuppressionShard| shard::add(shard, new.clone(), now).clone();
-        let share = Some(Share::of(&new));
-        let current = self.writer.change_within(number, share, add).await?;
+        let current = self.writer.add(std::slice::from_ref(&new)).await?.pop().unwrap_or(new);
         Ok(Response::new(api::suppression_to_wire(&current)))
     }
 
@@ -78,13 +77,16 @@ impl Suppressions for SuppressionsService {
         let mut violations = Violations::default();
         let recipient = recipient(&request.recipient, &mut violations);
         let scope = optional_scope(request.scope, request.list, &mut violations);
+        let reason = optional_reason(request.reason, &mut violations);
         let recipient = key(&violations.finish(recipient)?);
-        let (now, number) =
-            (self.writer.now(), self.writer.known.shard_of(tenant.as_ref(), recipient));
-        let (tenant, scope) = (tenant.as_ref(), scope.as_ref());
-        let remove = |shard: &mut _| shard::remove(shard, tenant, recipient, scope, origin, now);
-        let removed = self.writer.change(number, remove).await?;
-        let removed = removed.map_err(|shard::Locked| locked())?;
+        let at = self.writer.now();
+        let removal = Removal { tenant, recipient, scope, reason, caller: origin, at };
+        let tenant = removal.tenant.as_ref();
+        if removal.is_forbidden(&self.writer.of_recipient(tenant, recipient).await?) {
+            return Err(locked());
+        }
+        let removing = self.writer.change_recipient(tenant, recipient, |shard| removal.apply(shard));
+        let removed: usize = removing.await?.into_iter().sum();
         let removed = u32::try_from(removed).unwrap_or(u32::MAX);
         Ok(Response::new(RemoveSuppressionResponse { removed }))
     }
@@ -96,11 +98,14 @@ impl Suppressions for SuppressionsService {
         let tenant: Option<Tenant> = Caller::of(&request).tenant(&request.get_ref().tenant)?;
         let mut violations = Violations::default();
         let from = match request.get_ref().page_token.as_str() {
-            "" => Some(0),
-            token => violations.check("page_token", token.parse::<u16>()),
+            "" => Some(None),
+            token => {
+                let problem = "is not the next_page_token of an earlier answer";
+                violations.check("page_token", ShardId::parse(token).ok_or(problem)).map(Some)
+            }
         };
         let from = violations.finish(from)?;
-        let (page, next) = self.writer.page(tenant.as_ref(), from).await?;
+        let (page, next) = self.writer.page(tenant.as_ref(), from.as_ref()).await?;
         Ok(Response::new(ListSuppressionsResponse {
             suppressions: page.iter().map(api::suppression_to_wire).collect(),
             next_page_token: next.map_or_else(String::new, |next| next.to_string()),

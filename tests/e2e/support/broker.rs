@@ -41,7 +41,7 @@ pub(crate) async fn streams(url: &str) -> anyhow::Result<BTreeMap<String, Info>>
     named.try_collect().await.context("list the streams")
 }
 
-/// The streams that hold anything, and how many messages. The suppression list has a record from the beginning.
+/// The streams that hold anything, and how many messages. The suppression list is left out.
 pub(crate) async fn occupied(url: &str) -> anyhow::Result<BTreeMap<String, u64>> {
     let mut streams = streams(url).await?;
     // These have entries from the start.

@@ -15,7 +15,7 @@ use async_nats::jetstream::consumer::pull::OrderedConfig;
 use async_nats::jetstream::stream::{DirectGetErrorKind, Stream};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use uuid::Uuid;
+use model::ShardId;
 
 use super::streams::SUPPRESSIONS;
 use crate::nats::commit::{self, Entry};
@@ -32,11 +32,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// busy disk can stall for seconds.
 const FAILURES_BEFORE_WARNING: u32 = 2;
 /// How many shards a process requests at once.
-const READ_AHEAD: i64 = 64;
-/// The subject of the secret that recipients are hashed with.
-const SECRET: &str = "sup.secret";
+const READ_AHEAD: i64 = 256;
 /// The prefix of the subjects of shards.
-const SHARD: &str = "sup.shard.";
+const SHARD: &str = "sup.";
 
 /// Reads and replaces shards; cheap to clone.
 #[derive(Debug, Clone)]
@@ -59,14 +57,11 @@ pub struct StoredShard {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SuppressionUpdate {
     /// The list is read from the start. Discard all earlier updates.
-    Reset {
-        /// The secret that recipients are hashed with.
-        secret: u64,
-    },
+    Reset,
     /// The current content of a shard.
     Shard {
-        /// The number of the shard.
-        number: u16,
+        /// The name of the shard.
+        id: ShardId,
         /// Its revision and content.
         stored: StoredShard,
     },
@@ -84,21 +79,24 @@ impl SuppressionStore {
         })
     }
 
-    /// Reads shard `number`.
-    pub async fn read(&self, number: u16) -> Result<StoredShard, QueueError> {
-        let stored = self.last(&format!("{SHARD}{number}")).await?;
-        Ok(stored.unwrap_or_default())
+    /// Reads a shard. One that was never stored is empty.
+    pub async fn read(&self, id: &ShardId) -> Result<StoredShard, QueueError> {
+        match self.stream.direct_get_last_for_subject(format!("{SHARD}{id}")).await {
+            Ok(message) => Ok(StoredShard { revision: message.sequence, bytes: message.payload }),
+            Err(error) if error.kind() == DirectGetErrorKind::NotFound => Ok(StoredShard::default()),
+            Err(error) => Err(QueueError::from_request(error)),
+        }
     }
 
-    /// Replaces shard `number` if its revision is still `based_on`. Concurrent changes are stored
+    /// Replaces a shard if its revision is still `based_on`. Concurrent changes are stored
     /// together. To change many shards, use a separate task for each.
     pub async fn replace(
         &self,
-        number: u16,
+        id: &ShardId,
         bytes: Vec<u8>,
         based_on: u64,
     ) -> Result<(), ChangeError> {
-        let shard = entry(&format!("{SHARD}{number}"), bytes.into(), based_on);
+        let shard = entry(&format!("{SHARD}{id}"), bytes.into(), based_on);
         let store =
             |shards: Vec<Entry>| async move { commit::store(&self.jetstream, &shards).await };
         if self.changes.commit(shard.clone(), store).await == Committed::Stored {
@@ -111,29 +109,6 @@ impl SuppressionStore {
         }
     }
 
-    /// The secret that recipients are hashed with. The first caller creates it.
-    async fn secret(&self) -> Result<u64, QueueError> {
-        // The last 8 bytes of a UUIDv7 are random, except for two bits.
-        let fresh = Bytes::copy_from_slice(&Uuid::now_v7().as_bytes()[8..]);
-        match commit::publish_one(&self.jetstream, &entry(SECRET, fresh, 0)).await {
-            Ok(()) | Err(QueueError::Superseded) => {}
-            Err(error) => return Err(error),
-        }
-        let stored = self.last(SECRET).await?.unwrap_or_default();
-        let secret = stored.bytes.as_ref().try_into().map(u64::from_be_bytes);
-        secret.map_err(|_| QueueError::from_request("the suppression list has no secret"))
-    }
-
-    /// Reads the latest record of `subject`.
-    async fn last(&self, subject: &str) -> Result<Option<StoredShard>, QueueError> {
-        match self.stream.direct_get_last_for_subject(subject).await {
-            Ok(message) => {
-                Ok(Some(StoredShard { revision: message.sequence, bytes: message.payload }))
-            }
-            Err(error) if error.kind() == DirectGetErrorKind::NotFound => Ok(None),
-            Err(error) => Err(QueueError::from_request(error)),
-        }
-    }
 }
 
 /// A record that is stored only if the subject's revision is still `based_on`.
@@ -187,12 +162,10 @@ async fn read(
     let (created_at, last) = (creation_time(info), info.state.last_sequence);
     // Also start over if the server has lost its latest changes: it will reuse their sequences.
     if position.created_at != Some(created_at) || position.sequence > info.state.last_sequence {
-        let secret = SuppressionStore::open(jetstream).await?.secret().await?;
-        on_update(SuppressionUpdate::Reset { secret });
+        on_update(SuppressionUpdate::Reset);
         *position = ReadPosition { created_at: Some(created_at), sequence: 0 };
     }
     let config = OrderedConfig {
-        filter_subject: format!("{SHARD}*"),
         deliver_policy: DeliverPolicy::ByStartSequence { start_sequence: position.sequence + 1 },
         max_batch: READ_AHEAD,
         ..OrderedConfig::default()
@@ -219,10 +192,9 @@ async fn read(
         let message = message.map_err(QueueError::from_request)?;
         let info = message.info().map_err(QueueError::from_request)?;
         let (sequence, pending) = (info.stream_sequence, info.pending);
-        let number = message.subject.rsplit('.').next().map(str::parse);
-        if let Some(Ok(number)) = number {
+        if let Some(id) = message.subject.strip_prefix(SHARD).and_then(ShardId::parse) {
             let stored = StoredShard { revision: sequence, bytes: message.message.payload };
-            on_update(SuppressionUpdate::Shard { number, stored });
+            on_update(SuppressionUpdate::Shard { id, stored });
         }
         position.sequence = position.sequence.max(sequence);
         if !is_current && is_at_end(pending, sequence) {

@@ -188,6 +188,7 @@ pub(crate) async fn lift(visit: Visit) -> Outcome {
         recipient: visit.text("address"),
         scope: visit.parse("scope", "a number")?.unwrap_or_default(),
         list: visit.text("list"),
+        reason: visit.parse("reason", "a number")?.unwrap_or_default(),
     };
     let text = match visit.api.suppressions().remove(request).await?.into_inner().removed {
         0 => "The address was not suppressed.",

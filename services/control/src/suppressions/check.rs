@@ -54,14 +54,8 @@ pub(super) fn suppression(
 ) -> Result<Suppression, Refusal> {
     let mut violations = Violations::default();
     let recipient = recipient(&asked.recipient, &mut violations);
-    let reason = match asked.reason {
-        0 => Some(SuppressionReason::Manual),
-        number => api::reason_from_wire(number),
-    };
-    if reason.is_none() {
-        violations.add("reason", format!("{} is not a reason", asked.reason));
-    }
-    if recipient.as_ref().is_some_and(is_whole_domain) && reason.is_some_and(is_about_one_mailbox) {
+    let reason = optional_reason(asked.reason, &mut violations).unwrap_or(SuppressionReason::Manual);
+    if recipient.as_ref().is_some_and(is_whole_domain) && is_about_one_mailbox(reason) {
         // Exported bounce lists contain junk, and this would stop far too much mail.
         let problem = format!(
             "{} is a whole domain, which cannot bounce or complain; to suppress it, give the reason manual",
@@ -79,7 +73,7 @@ pub(super) fn suppression(
     if expires_at.is_some_and(|end| end <= now) {
         violations.add("expires_at", "is in the past; omit it to suppress permanently");
     }
-    let suppression = recipient.zip(reason).map(|(recipient, reason)| Suppression {
+    let suppression = recipient.map(|recipient| Suppression {
         tenant: target.tenant.clone(),
         recipient_key: key(&recipient),
         recipient: Some(recipient),
@@ -137,6 +131,15 @@ fn default_scope(reason: SuppressionReason) -> SuppressionScope {
         | SuppressionReason::RepeatedSoftBounces
         | SuppressionReason::Manual => SuppressionScope::All,
     }
+}
+
+/// Validates the requested reason, if there is one.
+pub(super) fn optional_reason(number: i32, violations: &mut Violations) -> Option<SuppressionReason> {
+    let reason = api::reason_from_wire(number);
+    if reason.is_none() && number != 0 {
+        violations.add("reason", format!("{number} is not a reason"));
+    }
+    reason
 }
 
 /// Validates the requested scope, if there is one.

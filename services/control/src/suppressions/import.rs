@@ -1,25 +1,21 @@
 //! Adds many addresses in one call.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use access::caller::Caller;
 use access::memory::{Memory, MessagePermits, Permit};
 use api::v1::{ImportSuppressionsRequest, ImportSuppressionsResponse, RefusedAddress};
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use model::{Suppression, SuppressionScope, SuppressionShard, Timestamp};
+use futures_util::{Stream, stream};
+use model::{Suppression, SuppressionScope, Timestamp};
 use runtime::Tasks;
-use suppression::shard;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Status, Streaming};
 
-use super::Writer;
+use super::{WriteError, Writer};
 use super::check::{Target, suppression, target};
-use super::share::Share;
-use super::writer::WriteError;
 
-/// The maximum number of addresses that are stored together. Each part writes every shard once.
+/// The maximum number of addresses that are stored together.
 const MAX_PART_ADDRESSES: usize = 100_000;
 /// The maximum bytes of a part. Only long addresses or notes reach this limit first.
 const MAX_PART_BYTES: usize = 32 << 20;
@@ -29,8 +25,9 @@ const ENTRY_OVERHEAD: usize = 256;
 const YIELD_EVERY: usize = 100;
 /// How long a part collects addresses. Other imports may wait meanwhile.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of shards that are changed concurrently.
-const CONCURRENCY: usize = 256;
+/// After this many addresses, an import rests. Otherwise other processes could not add to the same list meanwhile.
+const TURN: usize = 2000;
+const REST: Duration = Duration::from_millis(15);
 /// The maximum number of refused addresses in one response.
 const MAX_REFUSED: usize = 1000;
 
@@ -54,7 +51,7 @@ pub(super) struct Import {
 /// Addresses that are read but not yet stored.
 #[derive(Default)]
 struct Part {
-    shards: BTreeMap<u16, Vec<Suppression>>,
+    new: Vec<Suppression>,
     count: usize,
     /// The part of `count` that will get no mail at all, and the part that will get no bulk mail.
     all: u64,
@@ -171,8 +168,7 @@ impl Import {
                         SuppressionScope::Bulk => part.bulk += 1,
                         SuppressionScope::List(_) => {}
                     }
-                    let shard = part.shards.entry(self.writer.shard_of(&new));
-                    shard.or_default().push(new);
+                    part.new.push(new);
                     part.count += 1;
                     part.bytes += bytes;
                 }
@@ -186,15 +182,15 @@ impl Import {
 
     async fn store(&mut self, part: Part) -> Result<ImportSuppressionsResponse, Status> {
         let (writer, permit) = (Arc::clone(&self.writer), part.permit);
-        let shards = match self.is_dry_run {
-            true => BTreeMap::new(),
-            false => part.shards,
+        let new = match self.is_dry_run {
+            true => Vec::new(),
+            false => part.new,
         };
         // Store in a separate task. This call is polled only while its client reads, and other
         // calls may depend on this write.
         let storing = async move {
             let _until_stored = permit;
-            store(writer, shards).await
+            store(writer, new).await
         };
         let stored = self.tasks.spawn("import suppressions", storing).await;
         stored.map_err(|error| Status::internal(error.to_string()))??;
@@ -210,20 +206,10 @@ impl Import {
     }
 }
 
-async fn store(
-    writer: Arc<Writer>,
-    shards: BTreeMap<u16, Vec<Suppression>>,
-) -> Result<(), WriteError> {
-    let (writer, now) = (&writer, writer.now());
-    let changes = stream::iter(shards).map(|(number, new)| async move {
-        // All addresses of an import belong to one tenant.
-        let share = new.first().map(Share::of);
-        let add = |shard: &mut SuppressionShard| {
-            for one in &new {
-                shard::add(shard, one.clone(), now);
-            }
-        };
-        writer.change_within(number, share, add).await
-    });
-    changes.buffer_unordered(CONCURRENCY).try_collect().await
+async fn store(writer: Arc<Writer>, new: Vec<Suppression>) -> Result<(), WriteError> {
+    for turn in new.chunks(TURN) {
+        writer.add(turn).await?;
+        tokio::time::sleep(REST).await;
+    }
+    Ok(())
 }

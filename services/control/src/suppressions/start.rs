@@ -11,7 +11,7 @@ use redis_state::History;
 use runtime::Tasks;
 use suppression::{Rules, Suppressions};
 
-use super::{SuppressionsService, Writer, unnamed};
+use super::{SuppressionsService, Writer, tidy, unnamed};
 use crate::follow;
 
 /// The dependencies of the suppression list.
@@ -41,5 +41,6 @@ pub(crate) async fn start(
     tasks.keep_draining("suppress by events", suppressing);
     tasks
         .keep("find addresses of suppressions", unnamed::run(Arc::clone(&writer), history.clone()));
+    tasks.keep("tidy the suppression list", tidy::run(Arc::clone(&writer)));
     Ok(SuppressionsService { writer, memory: Arc::clone(memory), tasks: tasks.clone() })
 }

@@ -7,13 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Address, Suppression, Timestamp};
+use model::{Address, ShardId, Suppression, Timestamp};
 use redis_state::History;
-use suppression::{SHARDS, shard};
+use suppression::shard;
 
-use super::Writer;
-use super::share::Share;
-use super::writer::WriteError;
+use super::{WriteError, Writer};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -23,10 +21,9 @@ pub(super) async fn run(writer: Arc<Writer>, history: History) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let now = writer.now();
-        for number in 0..SHARDS {
-            let since = writer.known.unnamed_since(number);
-            if since.is_some_and(|since| has_doubled(since, last, now))
-                && let Err(error) = name_all(&writer, &history, number).await
+        for (id, since) in writer.known.unnamed() {
+            if has_doubled(since, last, now)
+                && let Err(error) = name_all(&writer, &history, &id).await
             {
                 tracing::debug!(%error, "addresses of suppressions not added, trying again later");
             }
@@ -41,14 +38,12 @@ fn has_doubled(since: Timestamp, last: Timestamp, now: Timestamp) -> bool {
     power(last) != power(now)
 }
 
-async fn name_all(writer: &Writer, history: &History, number: u16) -> Result<(), WriteError> {
-    let (_, stored) = writer.read(number).await?;
+async fn name_all(writer: &Writer, history: &History, id: &ShardId) -> Result<(), WriteError> {
+    let (_, stored) = writer.read(id).await?;
     let unnamed: Vec<&Suppression> = shard::unnamed(&stored).collect();
     for known in unnamed {
         if let (Some(tenant), Some(address)) = (&known.tenant, look_up(history, known).await) {
-            let name = |shard: &mut _| shard::name(shard, tenant, &address);
-            let share = Some(Share::of_events(tenant));
-            writer.change_within(number, share, name).await?;
+            writer.change(id, |stored| shard::name(stored, tenant, &address)).await?;
         }
     }
     Ok(())

@@ -1,73 +1,77 @@
-//! Changes the stored list, one shard at a time.
+//! Changes the stored list, one shard at a time (ADR 76).
+//!
+//! An entry is all records of one recipient and scope in one list. A new entry goes to the list's open shard, and stays
+//! there. The copy in memory says where an older one is. So a change reads and writes one shard, at any size.
+//!
+//! Invariant: before a process adds an entry, it has read every shard of the list that was closed. So two processes that
+//! add the same entry write to the same shard, and one of them tries again.
 
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::refusal::violations::status;
 use futures_util::{StreamExt as _, stream};
-use model::{Clock, RecipientKey, Suppression, SuppressionShard, Tenant, Timestamp};
-use queue::{ChangeError, QueueError, SuppressionStore};
-use suppression::{Rules, SHARDS, Suppressions, shard};
-use tokio::sync::Mutex;
-use tonic::{Code, Status};
+use model::{
+    Clock, RecipientEvent, RecipientKey, ShardId, Suppression, SuppressionShard, Tenant, Timestamp,
+};
+use queue::{ChangeError, SuppressionStore};
+use suppression::{Rules, Suppressions, shard, share};
+use tokio::sync::{Mutex, MutexGuard};
 
-use super::share::Share;
+use super::WriteError;
 
-/// The number of tries after conflicting writes to a shard, and the step by which the pause grows.
-const MAX_TRIES: u32 = 10;
+/// The number of tries after conflicting writes to a shard, and the pause between them.
+const MAX_TRIES: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(10);
-/// The number of shards that are read concurrently.
-const READ_CONCURRENCY: usize = 32;
-/// A page ends after the shard that brings it to this many suppressions.
-const PAGE_SIZE: usize = 1000;
+/// The number of shards that one call changes concurrently.
+const CONCURRENCY: usize = 16;
+/// The number of locks that shards share.
+const TURNS: u64 = 1024;
+/// Callers cannot make a shard larger than this. The rest of a NATS message is kept for events.
+const MAX_ADDED_BYTES: usize = 200_000;
 
-/// The reason why the list could not be read or changed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum WriteError {
-    /// The queue failed.
-    #[error("{0}")]
-    Queue(#[from] QueueError),
-    /// A shard was written by a newer build, or is corrupt.
-    #[error("a part of the suppression list cannot be read: {0}; upgrade ingest")]
-    Unreadable(#[from] api::DecodeError),
-    /// Every try conflicted with another write.
-    #[error("another call changed the suppression list at the same time")]
-    Outdated,
-    /// The change would exceed the tenant's share of a shard.
-    #[error(
-        "the tenant has used up its share of the suppression list (some 18 million addresses, fewer with notes \
-         or with many lists for one address); use the admin key, or remove some, which makes room after 30 days"
-    )]
-    TooMany,
-}
-
-impl From<WriteError> for Status {
-    fn from(error: WriteError) -> Self {
-        tracing::warn!(%error, "suppression list not read or changed");
-        let refuse = |reason| status(Code::FailedPrecondition, reason, &error.to_string());
-        match &error {
-            WriteError::Unreadable(_) => refuse("RECORD_UNREADABLE"),
-            WriteError::TooMany | WriteError::Queue(QueueError::TooLarge(_)) => {
-                refuse("TOO_MANY_SUPPRESSIONS")
-            }
-            WriteError::Queue(_) | WriteError::Outdated => {
-                let problem = "the suppression list could not be read or changed; try again";
-                status(Code::Unavailable, "QUEUE_UNAVAILABLE", problem)
-            }
-        }
-    }
+/// A change of one entry.
+pub(crate) enum Change {
+    /// A caller adds a suppression.
+    Add(Suppression),
+    /// Something has happened to a recipient. No limit refuses this.
+    Event(RecipientEvent),
 }
 
 /// Changes the list; one for the whole service.
 pub(crate) struct Writer {
-    pub(crate) store: SuppressionStore,
+    store: SuppressionStore,
     /// This process's copy of the list. Its own changes apply here at once.
     pub(crate) known: Suppressions,
-    pub(crate) rules: Rules,
-    pub(crate) clock: Arc<dyn Clock>,
-    /// One lock per shard. Changes take turns, so that one tenant's many calls cannot use up the
-    /// tries of another.
+    pub(super) rules: Rules,
+    clock: Arc<dyn Clock>,
+    /// Changes of a shard take turns, so that the calls of one process do not use up each other's tries.
     turns: Vec<Mutex<()>>,
+    hasher: RandomState,
+}
+
+/// A shard as it was read, and as it is to be stored.
+struct Draft {
+    id: ShardId,
+    revision: u64,
+    before: SuppressionShard,
+    after: SuppressionShard,
+    /// The current suppression for each that a caller has added.
+    added: Vec<Suppression>,
+}
+
+impl Draft {
+    fn new(id: ShardId, (revision, before): (u64, SuppressionShard)) -> Self {
+        Self { id, revision, after: before.clone(), before, added: Vec::new() }
+    }
+
+    fn apply(&mut self, change: &Change, rules: &Rules, now: Timestamp) {
+        match change {
+            Change::Add(new) => self.added.push(shard::add(&mut self.after, new.clone(), now).clone()),
+            Change::Event(event) => shard::take_in(&mut self.after, event, rules),
+        }
+    }
 }
 
 impl Writer {
@@ -77,71 +81,81 @@ impl Writer {
         rules: Rules,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self { store, known, rules, clock, turns: (0..SHARDS).map(|_| Mutex::default()).collect() }
+        let turns = (0..TURNS).map(|_| Mutex::default()).collect();
+        Self { store, known, rules, clock, turns, hasher: RandomState::new() }
     }
 
     pub(crate) fn now(&self) -> Timestamp {
         self.clock.now()
     }
 
-    /// The number of the shard for `one`.
-    pub(crate) fn shard_of(&self, one: &Suppression) -> u16 {
-        self.known.shard_of(one.tenant.as_ref(), one.recipient_key)
+    /// Adds suppressions to one list. Returns the current suppression for each, in any order.
+    pub(super) async fn add(&self, new: &[Suppression]) -> Result<Vec<Suppression>, WriteError> {
+        let changes: Vec<Change> = new.iter().cloned().map(Change::Add).collect();
+        self.change_entries(new.first().and_then(|one| one.tenant.as_ref()), &changes).await
     }
 
-    /// Makes a change that adds nothing to shard `number`, and returns what `change` does.
-    pub(crate) async fn change<T>(
+    /// Makes changes to the list of `tenant`. Those of one entry keep their order.
+    pub(crate) async fn change_entries(
         &self,
-        number: u16,
-        change: impl FnMut(&mut SuppressionShard) -> T,
-    ) -> Result<T, WriteError> {
-        self.change_within(number, None, change).await
-    }
-
-    /// Makes a change to shard `number`, unless it exceeds `share`. Tries again if another process was quicker.
-    pub(crate) async fn change_within<T>(
-        &self,
-        number: u16,
-        share: Option<Share<'_>>,
-        mut change: impl FnMut(&mut SuppressionShard) -> T,
-    ) -> Result<T, WriteError> {
-        let _turn = self.turns[usize::from(number)].lock().await;
-        for tries in 0..MAX_TRIES {
-            let (revision, before) = self.read(number).await?;
-            let mut now = before.clone();
-            let changed = change(&mut now);
-            if now == before {
-                return Ok(changed);
-            }
-            shard::tidy(&mut now, &self.rules, self.now());
-            if share.is_some_and(|share| !share.allows(&before, &now)) {
-                return Err(WriteError::TooMany);
-            }
-            let bytes = api::encode_shard(&now);
-            match self.store.replace(number, bytes, revision).await {
-                Ok(()) => {
-                    // The real revision may be higher. It arrives with the next update from the queue.
-                    self.known.learn(number, revision + 1, &now);
-                    return Ok(changed);
+        tenant: Option<&Tenant>,
+        mut changes: &[Change],
+    ) -> Result<Vec<Suppression>, WriteError> {
+        let (mut added, mut elsewhere) = (Vec::new(), BTreeMap::<ShardId, Vec<&Change>>::new());
+        while !changes.is_empty() {
+            let (places, appended) = self.append(tenant, changes).await?;
+            let (placed, rest) = changes.split_at(places.len());
+            for (change, place) in placed.iter().zip(places) {
+                if let Some(id) = place {
+                    elsewhere.entry(id).or_default().push(change);
                 }
-                Err(ChangeError::Outdated | ChangeError::Unreadable { .. }) => {
-                    tokio::time::sleep(PAUSE * tries).await
-                }
-                Err(ChangeError::Queue(error)) => return Err(error.into()),
             }
+            added.extend(appended);
+            changes = rest;
         }
-        Err(WriteError::Outdated)
+        let mut changing = Vec::new();
+        for (id, changes) in elsewhere {
+            changing.push(self.change_in_place(id, changes));
+        }
+        added.extend(concurrently(changing).await?.into_iter().flatten());
+        Ok(added)
+    }
+
+    /// Changes every shard that has a record of `recipient`, and returns what `change` does for each.
+    pub(crate) async fn change_recipient<T>(
+        &self,
+        tenant: Option<&Tenant>,
+        recipient: RecipientKey,
+        change: impl Fn(&mut SuppressionShard) -> T,
+    ) -> Result<Vec<T>, WriteError> {
+        self.read_open(tenant).await?;
+        let mut results = Vec::new();
+        for id in self.known.shards_of(tenant, recipient) {
+            results.push(self.change(&id, &change).await?);
+        }
+        Ok(results)
+    }
+
+    /// Changes one shard, and returns what `change` does.
+    pub(super) async fn change<T>(
+        &self,
+        id: &ShardId,
+        change: impl Fn(&mut SuppressionShard) -> T,
+    ) -> Result<T, WriteError> {
+        self.edit(id, |draft| change(&mut draft.after)).await
     }
 
     /// Erases all suppressions and soft bounces of `tenant`, including those that have ended.
     pub(crate) async fn erase(&self, tenant: &Tenant) -> Result<(), WriteError> {
+        self.read_open(Some(tenant)).await?;
         let erase = |shard: &mut SuppressionShard| {
-            shard.suppressions.retain(|known| known.tenant.as_ref() != Some(tenant));
-            shard.soft_bounces.retain(|known| known.tenant != *tenant);
+            *shard = SuppressionShard { is_closed: shard.is_closed, ..SuppressionShard::default() };
         };
-        let changes = stream::iter(0..SHARDS).map(|number| self.change(number, erase));
-        let changed: Vec<_> = changes.buffer_unordered(READ_CONCURRENCY).collect().await;
-        changed.into_iter().collect()
+        for ids in self.known.shards_of_tenant(tenant).chunks(CONCURRENCY) {
+            let erasing: Vec<_> = ids.iter().map(|id| self.change(id, erase)).collect();
+            concurrently(erasing).await?;
+        }
+        Ok(())
     }
 
     /// Leaves only the key of `recipient` in the list of `tenant`.
@@ -150,73 +164,143 @@ impl Writer {
         tenant: &Tenant,
         recipient: RecipientKey,
     ) -> Result<(), WriteError> {
-        let number = self.known.shard_of(Some(tenant), recipient);
-        self.change(number, |known| shard::unname(known, tenant, recipient)).await
+        let unname = |known: &mut SuppressionShard| shard::unname(known, tenant, recipient);
+        self.change_recipient(Some(tenant), recipient, unname).await.map(drop)
     }
 
-    /// The records of one recipient in the list of `tenant`, or in the list for all tenants.
-    pub(crate) async fn of_recipient(
-        &self,
-        tenant: Option<&Tenant>,
-        recipient: RecipientKey,
-    ) -> Result<SuppressionShard, WriteError> {
-        let number = self.known.shard_of(tenant, recipient);
-        let (_, mut shard) = self.read(number).await?;
-        shard::tidy(&mut shard, &self.rules, self.now());
-        shard
-            .suppressions
-            .retain(|known| known.recipient_key == recipient && known.tenant.as_ref() == tenant);
-        shard.soft_bounces.retain(|known| {
-            let is_counted = !known.bounces.is_empty();
-            is_counted && known.recipient_key == recipient && Some(&known.tenant) == tenant
-        });
-        Ok(shard)
+    /// Reads a shard and its revision.
+    pub(super) async fn read(&self, id: &ShardId) -> Result<(u64, SuppressionShard), WriteError> {
+        let stored = self.store.read(id).await?;
+        Ok((stored.revision, api::decode_shard(stored.bytes)?))
     }
 
-    /// The active suppressions of `tenant`, or of all, starting at shard `from`. Also returns the
-    /// first shard of the next page.
-    pub(crate) async fn page(
+    /// Reads the open shard of a list. Afterwards, the copy in memory knows the place of every entry of that list.
+    pub(super) async fn read_open(
         &self,
         tenant: Option<&Tenant>,
-        from: u16,
-    ) -> Result<(Vec<Suppression>, Option<u16>), WriteError> {
-        let (now, mut page) = (self.now(), Vec::new());
-        let shards = (from..SHARDS).filter(|number| self.known.has_any(*number));
-        let shards = stream::iter(shards.collect::<Vec<_>>());
-        let read = |number| async move { (number, self.read(number).await) };
-        let mut shards = shards.map(read).buffered(READ_CONCURRENCY);
-        while let Some((number, shard)) = shards.next().await {
-            let known = shard?.1.suppressions.into_iter();
-            page.extend(known.filter(|known| {
-                let is_asked_for = tenant.is_none() || known.tenant.as_ref() == tenant;
-                is_asked_for && known.is_in_force(now)
-            }));
-            if page.len() >= PAGE_SIZE {
-                return Ok((page, Some(number + 1)));
+    ) -> Result<(ShardId, (u64, SuppressionShard)), WriteError> {
+        let mut id = self.known.open_shard(tenant);
+        loop {
+            let (revision, shard) = self.read(&id).await?;
+            if revision > 0 {
+                self.known.learn(id.clone(), revision, &shard);
+            }
+            if !shard.is_closed {
+                return Ok((id, (revision, shard)));
+            }
+            id.number += 1;
+        }
+    }
+
+    /// Applies changes to the open shard until it is full. Returns a place for each change that it has looked at: `None`
+    /// if it is applied, or else the shard of its entry. Also returns the added suppressions.
+    async fn append(
+        &self,
+        tenant: Option<&Tenant>,
+        changes: &[Change],
+    ) -> Result<(Vec<Option<ShardId>>, Vec<Suppression>), WriteError> {
+        let _turn = self.turn(&ShardId { tenant: tenant.cloned(), number: u32::MAX }).await;
+        for _ in 0..MAX_TRIES {
+            let (id, stored) = self.read_open(tenant).await?;
+            let (mut draft, mut places, now) = (Draft::new(id, stored), Vec::new(), self.now());
+            for change in changes {
+                let place = self.place(tenant, change).filter(|place| *place != draft.id);
+                if place.is_none() {
+                    draft.apply(change, &self.rules, now);
+                }
+                places.push(place);
+                if draft.after.records() >= shard::MAX_RECORDS {
+                    draft.after.is_closed = true;
+                    break;
+                }
+            }
+            if self.store(&mut draft).await? {
+                return Ok((places, draft.added));
             }
         }
-        Ok((page, None))
+        Err(WriteError::Outdated)
     }
 
-    pub(crate) async fn read(&self, number: u16) -> Result<(u64, SuppressionShard), WriteError> {
-        let stored = self.store.read(number).await?;
-        let shard = api::decode_shard(stored.bytes)?;
-        Ok((stored.revision, shard))
+    /// The shard that has the entry of `change`, if it is not new.
+    fn place(&self, tenant: Option<&Tenant>, change: &Change) -> Option<ShardId> {
+        match change {
+            Change::Add(new) => self.known.shard_of(tenant, new.recipient_key, &new.scope),
+            Change::Event(event) => {
+                self.known.shard_of(tenant, event.recipient_key, &shard::scope_of(event))
+            }
+        }
+    }
+
+    async fn change_in_place(
+        &self,
+        id: ShardId,
+        changes: Vec<&Change>,
+    ) -> Result<Vec<Suppression>, WriteError> {
+        let apply = |draft: &mut Draft| {
+            changes.iter().for_each(|change| draft.apply(change, &self.rules, self.now()));
+            draft.added.clone()
+        };
+        self.edit(&id, apply).await
+    }
+
+    /// Reads, edits and stores a shard. Tries again if another process was quicker.
+    async fn edit<T>(&self, id: &ShardId, edit: impl Fn(&mut Draft) -> T) -> Result<T, WriteError> {
+        let _turn = self.turn(id).await;
+        for _ in 0..MAX_TRIES {
+            let mut draft = Draft::new(id.clone(), self.read(id).await?);
+            let result = edit(&mut draft);
+            if self.store(&mut draft).await? {
+                return Ok(result);
+            }
+        }
+        Err(WriteError::Outdated)
+    }
+
+    /// Stores a draft if it differs. Returns `false`, after a pause, if another process has changed the shard.
+    async fn store(&self, draft: &mut Draft) -> Result<bool, WriteError> {
+        if draft.after == draft.before {
+            return Ok(true);
+        }
+        shard::tidy(&mut draft.after, &self.rules, self.now());
+        let bytes = api::encode_shard(&draft.after);
+        if !draft.added.is_empty() {
+            self.check_room(draft, bytes.len())?;
+        }
+        match self.store.replace(&draft.id, bytes, draft.revision).await {
+            Ok(()) => {
+                // The real revision may be higher. It arrives with the next update from the queue.
+                self.known.learn(draft.id.clone(), draft.revision + 1, &draft.after);
+                Ok(true)
+            }
+            Err(ChangeError::Outdated | ChangeError::Unreadable { .. }) => {
+                tokio::time::sleep(PAUSE).await;
+                Ok(false)
+            }
+            Err(ChangeError::Queue(error)) => Err(error.into()),
+        }
+    }
+
+    fn check_room(&self, draft: &Draft, bytes: usize) -> Result<(), WriteError> {
+        let more = share::weight(&draft.after).saturating_sub(share::weight(&draft.before));
+        if !self.known.added(draft.id.tenant.as_ref()).has_room_for(more) {
+            return Err(WriteError::TooMany);
+        }
+        match bytes > MAX_ADDED_BYTES {
+            true => Err(WriteError::TooLong),
+            false => Ok(()),
+        }
+    }
+
+    async fn turn(&self, id: &ShardId) -> MutexGuard<'_, ()> {
+        self.turns[(self.hasher.hash_one(id) % TURNS) as usize].lock().await
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_transient_errors_suggest_a_retry() {
-        let too_new = api::DecodeError::TooNew { version: 2, readable: 1 };
-        let refused = Status::from(WriteError::from(too_new));
-        assert_eq!(refused.code(), Code::FailedPrecondition);
-        assert!(refused.message().ends_with("upgrade ingest"), "{refused}");
-        let refused = Status::from(WriteError::Outdated);
-        assert_eq!(refused.code(), Code::Unavailable);
-        assert!(refused.message().ends_with("try again"), "{refused}");
-    }
+/// Runs all of `changes` to their end, also after one has failed: a write must not be dropped while it stores a batch.
+async fn concurrently<T>(
+    changes: Vec<impl Future<Output = Result<T, WriteError>>>,
+) -> Result<Vec<T>, WriteError> {
+    let results: Vec<_> = stream::iter(changes).buffer_unordered(CONCURRENCY).collect().await;
+    results.into_iter().collect()
 }
+

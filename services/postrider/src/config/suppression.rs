@@ -8,8 +8,8 @@ use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The limit for `soft_bounces`, because each bounce is stored.
-const MAX_SOFT_BOUNCES: usize = 100;
+/// The limit for `soft_bounces`, because each bounce is stored, and a shard must fit into a NATS message.
+const MAX_SOFT_BOUNCES: usize = 50;
 
 /// The section as it is written.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]

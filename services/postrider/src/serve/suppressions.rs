@@ -1,5 +1,6 @@
 //! The suppression list in the memory of this process, shared by all its services.
 
+use model::ShardId;
 use queue::{Queue, StoredShard, SuppressionUpdate};
 use runtime::{Shutdown, Tasks};
 use suppression::Suppressions;
@@ -10,8 +11,8 @@ pub(crate) async fn follow(queue: &Queue, tasks: &Tasks, shutdown: &Shutdown) ->
     let (known, loaded) = (Suppressions::default(), watch::Sender::new(false));
     let (list, is_loaded) = (known.clone(), loaded.clone());
     let following = queue.follow_suppressions(move |update| match update {
-        SuppressionUpdate::Reset { secret } => begin(&list, secret),
-        SuppressionUpdate::Shard { number, stored } => learn(&list, number, stored),
+        SuppressionUpdate::Reset => clear(&list),
+        SuppressionUpdate::Shard { id, stored } => learn(&list, id, stored),
         SuppressionUpdate::CaughtUp => {
             is_loaded.send_replace(true);
         }
@@ -27,19 +28,19 @@ pub(crate) async fn follow(queue: &Queue, tasks: &Tasks, shutdown: &Shutdown) ->
     known
 }
 
-fn begin(known: &Suppressions, secret: u64) {
-    if known.begin(secret) {
+fn clear(known: &Suppressions) {
+    if known.clear() {
         tracing::error!(
             "a nats-server has lost its data, and the suppression list is empty: import the suppressed addresses again"
         );
     }
 }
 
-fn learn(known: &Suppressions, number: u16, stored: StoredShard) {
+fn learn(known: &Suppressions, id: ShardId, stored: StoredShard) {
     match api::decode_shard(stored.bytes) {
-        Ok(shard) => known.learn(number, stored.revision, &shard),
+        Ok(shard) => known.learn(id, stored.revision, &shard),
         Err(error) => {
-            tracing::error!(%error, number, "part of the suppression list cannot be read, using its last known state: \
+            tracing::error!(%error, shard = %id, "part of the suppression list cannot be read, using its last known state: \
                  upgrade this process");
         }
     }

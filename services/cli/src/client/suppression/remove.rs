@@ -2,13 +2,13 @@
 
 use std::process::ExitCode;
 
-use api::v1::{RemoveSuppressionRequest, SuppressionScope, WhySuppressedRequest};
+use api::v1::{RemoveSuppressionRequest, SuppressionReason, SuppressionScope, WhySuppressedRequest};
 use clap::Args;
 use model::{Clock as _, SystemClock};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use super::{ListOf, ScopeArgs, print};
+use super::{ListOf, ReasonArg, ScopeArgs, print};
 use crate::client::{ApiClient, ServerArgs};
 use crate::print::{EXIT_REFUSED, print_stderr};
 
@@ -23,6 +23,10 @@ pub(super) struct RemoveArgs {
 
     #[command(flatten)]
     scope: ScopeArgs,
+
+    /// Only the suppressions with this reason. Default: every reason.
+    #[arg(long, value_enum)]
+    reason: Option<ReasonArg>,
 
     #[command(flatten)]
     pub(super) server: ServerArgs,
@@ -69,6 +73,7 @@ async fn remove(client: &ApiClient, args: &RemoveArgs, address: &str) -> Result<
         recipient: address.to_owned(),
         scope: scope.into(),
         list: args.scope.list(),
+        reason: args.reason.map(SuppressionReason::from).unwrap_or_default().into(),
     };
     let removed = client.suppressions().remove(request).await?;
     let whose = match args.scope.all_tenants {

@@ -1,0 +1,161 @@
+//! The shards that a process knows, and their index.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::RangeInclusive;
+
+use model::{ShardId, SuppressionShard, Tenant, Timestamp};
+
+use crate::index::Index;
+use crate::marks::{Hasher, Mark};
+use crate::share::Added;
+use crate::{shard, share};
+
+#[derive(Debug, Default)]
+pub(crate) struct Shards {
+    /// A shard keeps its slot, which is its place here.
+    slots: Vec<Shard>,
+    slot_of: BTreeMap<ShardId, u32>,
+    index: Index,
+    lists: HashMap<Option<Tenant>, List>,
+    /// For the shards that have suppressions without an address: when the newest began.
+    pub(crate) unnamed: BTreeMap<ShardId, Timestamp>,
+    /// The marks in all shards.
+    pub(crate) marks: usize,
+    /// The sum of [`List::added`].
+    added: u64,
+}
+
+/// The list of one tenant, or that for all tenants.
+#[derive(Debug, Default)]
+struct List {
+    /// The first shard that is not known to be closed. So all entries before it are known.
+    open: u32,
+    added: u64,
+}
+
+/// A shard in memory.
+#[derive(Debug)]
+pub(crate) struct Shard {
+    pub(crate) id: ShardId,
+    revision: u64,
+    is_closed: bool,
+    /// Sorted by key.
+    pub(crate) marks: Box<[Mark]>,
+    /// See [`share::weight`].
+    added: u64,
+    /// See [`shard::first_end`].
+    pub(crate) first_end: Option<Timestamp>,
+    unnamed_since: Option<Timestamp>,
+}
+
+impl Shard {
+    pub(crate) fn new(
+        id: ShardId,
+        revision: u64,
+        content: &SuppressionShard,
+        hasher: Hasher,
+    ) -> Self {
+        Self {
+            revision,
+            is_closed: content.is_closed,
+            marks: hasher.marks(id.tenant.as_ref(), content),
+            added: share::weight(content),
+            first_end: shard::first_end(content),
+            unnamed_since: shard::unnamed(content).map(|known| known.since).max(),
+            id,
+        }
+    }
+
+    fn mark(&self, key: u64) -> Option<Mark> {
+        let place = self.marks.binary_search_by_key(&key, |mark| mark.key).ok()?;
+        Some(self.marks[place])
+    }
+}
+
+impl Shards {
+    /// Stores `new`, unless a later revision is known.
+    pub(crate) fn replace(&mut self, new: Shard) {
+        let slot = self.slot(&new.id);
+        let old = &mut self.slots[slot as usize];
+        if new.revision < old.revision {
+            return;
+        }
+        for gone in old.marks.iter().filter(|mark| new.mark(mark.key).is_none()) {
+            self.index.remove(gone.key, slot);
+        }
+        for added in new.marks.iter().filter(|mark| old.mark(mark.key).is_none()) {
+            self.index.insert(added.key, slot);
+        }
+        match new.unnamed_since {
+            Some(since) => self.unnamed.insert(new.id.clone(), since),
+            None => self.unnamed.remove(&new.id),
+        };
+        let tenant = new.id.tenant.clone();
+        let list = self.lists.entry(tenant.clone()).or_default();
+        list.added = list.added + new.added - old.added;
+        self.added = self.added + new.added - old.added;
+        self.marks = self.marks + new.marks.len() - old.marks.len();
+        *old = new;
+        let is_closed = |number| {
+            let slot = self.slot_of.get(&ShardId { tenant: tenant.clone(), number });
+            slot.is_some_and(|slot| self.slots[*slot as usize].is_closed)
+        };
+        while is_closed(list.open) {
+            list.open += 1;
+        }
+    }
+
+    /// The marks with `key`, and their shards.
+    pub(crate) fn find(&self, key: u64) -> impl Iterator<Item = (&Shard, Mark)> {
+        let shards = self.index.slots(key).map(|slot| &self.slots[slot as usize]);
+        shards.filter_map(move |shard| Some((shard, shard.mark(key)?)))
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Shard> {
+        self.slots.iter()
+    }
+
+    /// The shards within `ids`, in order.
+    pub(crate) fn within(
+        &self,
+        ids: RangeInclusive<ShardId>,
+    ) -> impl DoubleEndedIterator<Item = &Shard> {
+        self.slot_of.range(ids).map(|(_, slot)| &self.slots[*slot as usize])
+    }
+
+    pub(crate) fn last(&self) -> Option<&ShardId> {
+        self.slot_of.keys().next_back()
+    }
+
+    pub(crate) fn open(&self, tenant: Option<&Tenant>) -> u32 {
+        self.lists.get(&tenant.cloned()).map_or(0, |list| list.open)
+    }
+
+    pub(crate) fn added(&self, tenant: Option<&Tenant>) -> Added {
+        let own = self.lists.get(&tenant.cloned()).map_or(0, |list| list.added);
+        Added { own, total: self.added }
+    }
+
+    pub(crate) fn added_by_each(&self) -> impl Iterator<Item = (&Tenant, Added)> {
+        self.lists.iter().filter_map(|(tenant, list)| {
+            Some((tenant.as_ref()?, Added { own: list.added, total: self.added }))
+        })
+    }
+
+    /// The slot of a shard. An unknown shard gets one, and is empty.
+    fn slot(&mut self, id: &ShardId) -> u32 {
+        *self.slot_of.entry(id.clone()).or_insert_with(|| {
+            self.slots.push(Shard {
+                id: id.clone(),
+                revision: 0,
+                is_closed: false,
+                marks: Box::default(),
+                added: 0,
+                first_end: None,
+                unnamed_since: None,
+            });
+            // 2^32 shards would take more than 500 GB.
+            (self.slots.len() - 1) as u32
+        })
+    }
+}

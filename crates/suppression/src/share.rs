@@ -1,0 +1,72 @@
+//! Limits how much one tenant can add with its own keys, because every process keeps the list in memory.
+//!
+//! Fixed shares would let a few tenants fill the memory together. So a tenant's share is a part of what is still free:
+//! the more the others have added, the smaller it is. Records from events and from the administrator do not count, and
+//! are never refused.
+
+use model::{SuppressionOrigin, SuppressionScope, SuppressionShard};
+
+/// A tenant can add as much as it leaves free of this weight. Alone, that is half of it.
+const OPEN: u64 = 42_000_000;
+/// The weight that all tenants together never reach.
+const LIMIT: u64 = 50_000_000;
+/// However much the others have added, a tenant can add what is free of [`LIMIT`], divided by this.
+const RESERVE_DIVISOR: u64 = 16;
+/// A record counts once more for each of these bytes of text, which take room in the queue.
+const BYTES_PER_WEIGHT: usize = 100;
+
+/// The [`weight`] of the records that tenants have added with their own keys.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Added {
+    /// By one tenant.
+    pub own: u64,
+    /// By all tenants.
+    pub total: u64,
+}
+
+impl Added {
+    /// Whether the tenant may add `more`. A change that adds nothing always may.
+    pub fn has_room_for(self, more: u64) -> bool {
+        let free = |of: u64| of.saturating_sub(self.total + more);
+        more == 0 || self.own + more <= free(OPEN).max(free(LIMIT) / RESERVE_DIVISOR)
+    }
+}
+
+/// The weight of the records in `shard` that their tenant has added: 1 for an address, and more with a list or a note.
+pub fn weight(shard: &SuppressionShard) -> u64 {
+    let added = shard.suppressions.iter().filter(|one| one.origin == SuppressionOrigin::Tenant);
+    let weights = added.map(|one| {
+        let address = one.recipient.as_ref();
+        let address = address.map_or(0, |it| it.local().len() + it.domain().as_str().len());
+        let (marks, list) = match &one.scope {
+            SuppressionScope::All | SuppressionScope::Bulk => (1, 0),
+            SuppressionScope::List(name) => (2, name.len()),
+        };
+        marks + (address + list + one.detail.len()) / BYTES_PER_WEIGHT
+    });
+    weights.sum::<usize>() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The most that a new tenant can add.
+    fn share(total: u64) -> u64 {
+        let fits = |own: &u64| Added { own: 0, total }.has_room_for(*own);
+        (0..26).rev().fold(0, |own, bit| Some(own | (1 << bit)).filter(fits).unwrap_or(own))
+    }
+
+    #[test]
+    fn a_tenant_alone_can_add_twenty_million() {
+        assert_eq!(share(0), 21_000_000);
+        let full = Added { own: 21_000_000, total: 21_000_000 };
+        assert!(full.has_room_for(0) && !full.has_room_for(1));
+    }
+
+    #[test]
+    fn many_tenants_together_leave_room_for_another() {
+        let total = (0..40).fold(0, |total, _| total + share(total));
+        assert!(total < LIMIT && share(total) > 10_000, "{total}");
+    }
+}
