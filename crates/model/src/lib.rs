@@ -11,6 +11,7 @@ mod clock;
 mod directory;
 mod event;
 mod job;
+mod problem;
 mod provider;
 mod sabotage;
 mod suppression;
@@ -58,6 +59,7 @@ pub use job::id::{IdError, JobId, MessageId, WebhookId};
 pub use job::packing::{Packing, UnpackError};
 pub use job::turns::ClassTurns;
 pub use job::{Body, Class, Dsn, Job, Labels, Postponement};
+pub use problem::{Problem, Severity};
 pub use provider::{Path, Provider, Source};
 pub use sabotage::Sabotage;
 pub use suppression::{

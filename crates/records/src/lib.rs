@@ -1,4 +1,5 @@
-//! Typed records in the queue's buckets, the feed of events, and the choice of one leader among processes.
+//! Typed records in the queue's buckets, the feed of events, the list of problems, and the choice of one leader among
+//! processes.
 //!
 //! A [`Kind`] of record declares where and how it is stored. [`Records`] follows it, and returns its [`Directory`]
 //! (ADR 70).
@@ -16,6 +17,7 @@ mod erasures;
 mod feed;
 mod kind;
 mod leader;
+pub mod problems;
 mod recorder;
 mod records;
 
@@ -26,5 +28,6 @@ pub use erasures::Erasures;
 pub use feed::{Batch, Events, Feed};
 pub use kind::{Kind, Setting};
 pub use leader::Leader;
+pub use problems::{ProblemList, Problems};
 pub use recorder::event_recorder;
 pub use records::Records;

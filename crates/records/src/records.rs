@@ -13,7 +13,7 @@ use runtime::{Shutdown, Tasks};
 
 use crate::cache::Cache;
 use crate::dispatch::Dispatch;
-use crate::{Directory, Erasures, Kind};
+use crate::{Directory, Erasures, Kind, Problems};
 
 /// The records that this process follows. Make one for each process, and clone it for its services.
 #[derive(Clone)]
@@ -28,6 +28,7 @@ struct Shared {
     watches: Mutex<HashMap<BucketName, Arc<Mutex<Dispatch>>>>,
     erasures: OnceLock<Erasures>,
     cancellations: OnceLock<Cancellations>,
+    problems: Problems,
 }
 
 impl Records {
@@ -42,12 +43,18 @@ impl Records {
             watches: Mutex::default(),
             erasures: OnceLock::new(),
             cancellations: OnceLock::new(),
+            problems: Problems::start(queue, tasks),
         }))
     }
 
     /// The queue that stores the records.
     pub fn queue(&self) -> &Queue {
         &self.0.queue
+    }
+
+    /// The problems that this process knows of.
+    pub fn problems(&self) -> &Problems {
+        &self.0.problems
     }
 
     /// All records of a kind, once they are loaded. They stay up to date. After the shutdown, some may be missing.

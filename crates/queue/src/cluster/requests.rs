@@ -15,6 +15,8 @@ pub enum Topic {
     SourceTrial,
     /// The events service sends a test request to a webhook.
     WebhookTest,
+    /// Control returns the list of problems, for `doctor`.
+    Problems,
 }
 
 impl Topic {
@@ -23,6 +25,7 @@ impl Topic {
         match self {
             Self::SourceTrial => "trials",
             Self::WebhookTest => "webhooks.test",
+            Self::Problems => "problems.list",
         }
     }
 }

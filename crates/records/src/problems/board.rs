@@ -1,0 +1,201 @@
+//! Merges what checks and other processes report into one list. Has no I/O.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use model::{Problem, Timestamp, escape_line};
+use uuid::Uuid;
+
+use super::{ProblemList, kinds};
+
+/// The problems of another process end this long after its last report.
+const REPORT_TTL: Duration = Duration::from_secs(15);
+/// The longest text in a problem, in bytes. Texts quote receivers and tenants.
+const MAX_TEXT: usize = 600;
+
+/// Who has reported some problems.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Origin {
+    /// A check of this process.
+    Check(Uuid),
+    /// A check of this process, whose problems no other process is told.
+    Local(Uuid),
+    /// Another process.
+    Process(String),
+}
+
+/// The last report of each origin.
+#[derive(Debug, Default)]
+pub(super) struct Board(BTreeMap<Origin, Report>);
+
+#[derive(Debug)]
+struct Report {
+    at: Timestamp,
+    /// By id.
+    problems: HashMap<String, Problem>,
+}
+
+impl Board {
+    /// Replaces the report of `origin`. A problem that it had before keeps its beginning.
+    pub(super) fn set(
+        &mut self,
+        origin: Origin,
+        problems: impl IntoIterator<Item = Problem>,
+        now: Timestamp,
+    ) {
+        let before = self.0.remove(&origin).map(|report| report.problems).unwrap_or_default();
+        let problems = merge(problems.into_iter().map(|problem| {
+            let problem = printable(problem);
+            let known = before.get(&problem.id()).map_or(now, |known| known.since);
+            let since = problem.since.min(known);
+            problem.since(since)
+        }));
+        if !problems.is_empty() {
+            self.0.insert(origin, Report { at: now, problems });
+        }
+    }
+
+    /// Forgets the causes of `origin` that have not lasted long enough to be listed.
+    pub(super) fn keep_listed(&mut self, origin: &Origin, now: Timestamp) {
+        if let Some(report) = self.0.get_mut(origin) {
+            report.problems.retain(|_, problem| has_lasted(problem, now));
+        }
+    }
+
+    /// Forgets the processes that have fallen silent, and returns the list.
+    pub(super) fn list(&mut self, now: Timestamp) -> ProblemList {
+        let is_own = |origin: &Origin| !matches!(origin, Origin::Process(_));
+        self.0.retain(|origin, report| is_own(origin) || now < report.at + REPORT_TTL);
+        let own = self.0.iter().filter(|(origin, _)| is_own(origin));
+        let own = own.flat_map(|(_, report)| report.problems.keys().cloned()).collect();
+        let mut current = self.causes();
+        let seen = current.iter().map(Problem::id).collect();
+        current.retain(|problem| has_lasted(problem, now));
+        ProblemList { current, seen, own, is_complete: false }
+    }
+
+    /// Every cause, listed or not.
+    pub(super) fn causes(&self) -> Vec<Problem> {
+        self.sorted(|_| true)
+    }
+
+    /// The causes that other processes are told.
+    pub(super) fn to_report(&self) -> Vec<Problem> {
+        self.sorted(|origin| matches!(origin, Origin::Check(_)))
+    }
+
+    fn sorted(&self, is_wanted: impl Fn(&Origin) -> bool) -> Vec<Problem> {
+        let reports = self.0.iter().filter(|(origin, _)| is_wanted(origin));
+        let merged = merge(reports.flat_map(|(_, report)| report.problems.values().cloned()));
+        let mut problems = Vec::from_iter(merged.into_values());
+        problems.sort_by_cached_key(|problem| {
+            (Reverse((problem.severity, problem.stops_mail)), problem.since, problem.id())
+        });
+        problems
+    }
+}
+
+/// One problem for each id: the first of the most severe, since the earliest beginning.
+fn merge(problems: impl Iterator<Item = Problem>) -> HashMap<String, Problem> {
+    let mut merged: HashMap<String, Problem> = HashMap::new();
+    for problem in problems {
+        let id = problem.id();
+        let problem = match merged.remove(&id) {
+            None => problem,
+            Some(known) => {
+                let since = known.since.min(problem.since);
+                if problem.severity > known.severity { problem } else { known }.since(since)
+            }
+        };
+        merged.insert(id, problem);
+    }
+    merged
+}
+
+fn has_lasted(problem: &Problem, now: Timestamp) -> bool {
+    let delay = kinds::find(&problem.kind).map_or(Duration::ZERO, |kind| kind.delay);
+    problem.since + delay <= now
+}
+
+/// The problem with each text as one line of limited length.
+fn printable(mut problem: Problem) -> Problem {
+    let Problem { subject, summary, effect, remedy, .. } = &mut problem;
+    for text in [subject, summary, effect, remedy] {
+        *text = escape_line(text);
+        text.truncate(text.floor_char_boundary(MAX_TEXT));
+    }
+    problem
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Severity;
+
+    use super::*;
+    use crate::problems::kinds::{NATS_DOWN, SOURCE_DOWN};
+
+    const CHECK: Origin = Origin::Check(Uuid::nil());
+
+    fn at(seconds: u64) -> Timestamp {
+        Timestamp::UNIX_EPOCH + Duration::from_secs(seconds)
+    }
+
+    fn down() -> Problem {
+        NATS_DOWN.about("", "No nats-server is connected.")
+    }
+
+    #[test]
+    fn a_cause_is_listed_once_it_has_lasted_and_ends_with_it() {
+        let (mut board, delay) = (Board::default(), NATS_DOWN.delay.as_secs());
+        board.set(CHECK, [down()], at(0));
+        let early = board.list(at(delay - 1));
+        assert!(early.current.is_empty() && early.lets_mail_flow());
+        assert!(!ProblemList { is_complete: true, ..early }.has_ended(&down().id()));
+        board.set(CHECK, [down()], at(delay));
+        let list = board.list(at(delay));
+        assert_eq!(list.current, [down().since(at(0))]);
+        assert!(!list.lets_mail_flow());
+        board.set(CHECK, [], at(delay));
+        let list = board.list(at(delay));
+        assert!(!list.has_ended(&down().id()), "a process that has just started cannot know");
+        assert!(ProblemList { is_complete: true, ..list }.has_ended(&down().id()));
+    }
+
+    #[test]
+    fn a_cause_that_comes_and_goes_is_never_listed() {
+        let mut board = Board::default();
+        for second in 0..600 {
+            board.set(CHECK, (second % 5 > 0).then(down), at(second));
+            assert_eq!(board.list(at(second)).current, []);
+        }
+    }
+
+    #[test]
+    fn a_failed_check_keeps_only_what_was_listed() {
+        let (mut board, old) = (Board::default(), SOURCE_DOWN.about("a", "Down.").since(at(0)));
+        board.set(CHECK, [old.clone(), down()], at(1000));
+        board.keep_listed(&CHECK, at(1001));
+        assert_eq!(board.list(at(2000)).current, [old]);
+    }
+
+    #[test]
+    fn processes_that_see_the_same_cause_share_a_problem_until_they_fall_silent() {
+        let (mut board, source) = (Board::default(), SOURCE_DOWN.about("eu-1", "Down."));
+        board.set(Origin::Process("a".into()), [source.clone().since(at(0))], at(1000));
+        board.set(Origin::Process("b".into()), [source.critical().since(at(9))], at(1000));
+        let list = board.list(at(1001));
+        let found = Vec::from_iter(list.current.iter().map(|one| (one.severity, one.since)));
+        assert_eq!(found, [(Severity::Critical, at(0))]);
+        assert_eq!((list.own().count(), board.to_report().len()), (0, 0));
+        assert_eq!(board.list(at(1000) + REPORT_TTL).current, []);
+    }
+
+    #[test]
+    fn a_quoted_reply_becomes_one_short_line() {
+        let mut board = Board::default();
+        board.set(CHECK, [SOURCE_DOWN.about("a", "é\r\n\u{1b}".repeat(500))], at(0));
+        let summary = &board.causes()[0].summary;
+        assert!(summary.len() <= MAX_TEXT && !summary.contains(char::is_control), "{summary}");
+    }
+}
