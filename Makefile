@@ -123,7 +123,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   faults/a_stopped_process_loses_nothing \
   faults/a_stopped_worker_sends_nothing_late \
   feedback/a_bad_list_is_paused \
-  feedback/a_long_suppression_list_loads_quickly \
+  feedback/a_long_suppression_list_costs_no_more \
   limits/a_backlog_leaves_as_soon_as_it_may \
   limits/a_busy_worker_keeps_sending \
   limits/a_campaign_delays_no_other_tenant \

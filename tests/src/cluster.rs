@@ -258,6 +258,16 @@ impl Cluster {
 
     /// Starts a second ingest service, and returns a client for it without a key.
     pub async fn another_ingest(&mut self) -> anyhow::Result<Api> {
+        Api::anonymous(&self.start_another_ingest().await?)
+    }
+
+    /// Starts a second ingest service, and returns the first tenant's client commands for it.
+    pub async fn verbs_of_another_ingest(&mut self) -> anyhow::Result<Verbs> {
+        Ok(Verbs { server: self.start_another_ingest().await?, ..self.verbs()? })
+    }
+
+    /// Returns the URL of its API.
+    async fn start_another_ingest(&mut self) -> anyhow::Result<String> {
         let address = postrider::local::free_port()?.to_string();
         let environment = [("POSTRIDER__INGEST__LISTEN", address.as_str())];
         // The first one has these ports.
@@ -267,7 +277,7 @@ impl Cluster {
             ..Service::new("ingest-2", "ingest")
         })?;
         self.logged("ingest-2", "ingest listening").await?;
-        Api::anonymous(&format!("http://{address}"))
+        Ok(format!("http://{address}"))
     }
 
     /// The client commands of the first tenant.
@@ -326,6 +336,12 @@ impl Cluster {
     pub fn nats_url(&self) -> anyhow::Result<&str> {
         let first = self.running()?.nats().first();
         Ok(&first.context("no nats-server runs")?.url)
+    }
+
+    /// The URL of the first nats-server's monitoring port.
+    pub fn nats_monitor(&self) -> anyhow::Result<&str> {
+        let first = self.running()?.nats().first();
+        Ok(&first.context("no nats-server runs")?.monitor)
     }
 
     /// The first nats-server.

@@ -280,8 +280,11 @@ mod tests {
                 by_report: true,
             }],
         };
-        let shard =
-            SuppressionShard { suppressions: vec![one, global], soft_bounces: vec![counted], is_closed: true };
+        let shard = SuppressionShard {
+            suppressions: vec![one, global],
+            soft_bounces: vec![counted],
+            is_closed: true,
+        };
         assert_eq!(decode_shard(encode_shard(&shard).into()).unwrap(), shard);
     }
 

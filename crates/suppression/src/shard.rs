@@ -110,7 +110,7 @@ impl Removal {
         known.recipient_key == self.recipient
             && known.tenant == self.tenant
             && self.scope.as_ref().is_none_or(|scope| known.scope == *scope)
-            && self.reason.is_none_or(|reason| known.reason == reason)
+            && self.reason.is_none_or(|reason| is_same_reason(known.reason, reason))
             && known.is_in_force(self.at)
     }
 

@@ -2,8 +2,8 @@ mod places;
 
 use expect_test::{Expect, expect};
 use model::{
-    BounceClass, Class, EventKind, RecipientEvent, RecipientKey, ShardId, Suppression, SuppressionOrigin,
-    SuppressionReason, SuppressionScope, SuppressionShard, Tenant, Timestamp,
+    BounceClass, Class, EventKind, RecipientEvent, RecipientKey, ShardId, Suppression,
+    SuppressionOrigin, SuppressionReason, SuppressionScope, SuppressionShard, Tenant, Timestamp,
 };
 
 use crate::shard::Removal;
@@ -303,7 +303,8 @@ fn a_tenant_can_end_an_unsubscription_that_the_administrator_imported() {
 #[test]
 fn removing_a_complaint_leaves_an_unsubscription() {
     let newsletter = ("acme", Class::Bulk, "");
-    let mut shard = all(&[event(EventKind::Complained, day(0)), event(EventKind::Unsubscribed, day(1))]);
+    let mut shard =
+        all(&[event(EventKind::Complained, day(0)), event(EventKind::Unsubscribed, day(1))]);
     assert_eq!(stopped(&shard, newsletter, day(2)), Some(SuppressionReason::Complaint));
     let reason = Some(SuppressionReason::Complaint);
     assert_eq!(Removal { reason, ..removal(TENANT, day(2)) }.apply(&mut shard), 1);

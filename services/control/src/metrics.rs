@@ -20,8 +20,29 @@ pub const METRICS: &[&Metric] = &[
     &WAITING,
     &WAITING_OLDEST,
     &WAITING_ESTIMATED,
+    &SUPPRESSION_ENTRIES,
+    &SUPPRESSION_USAGE,
 ];
 
+/// The size of the suppression list.
+pub const SUPPRESSION_ENTRIES: Metric = Metric {
+    name: "postrider.suppressions.entries",
+    kind: Kind::Gauge,
+    unit: Unit::Things("entry"),
+    labels: &[],
+    about: "The entries of the [suppression list](suppression.md#size), of all tenants. Every ingest reports the same value.",
+    question: "How fast does the suppression list grow?",
+};
+/// How near the suppression list is to its bound.
+pub const SUPPRESSION_USAGE: Metric = Metric {
+    name: "postrider.suppressions.usage",
+    kind: Kind::Gauge,
+    unit: Unit::Share,
+    labels: &[],
+    about: "The memory of the suppression list, as a share of half the memory of the container or machine of ingest. \
+         From 0.8 on, it is a problem.",
+    question: "Will the suppression list outgrow the memory?",
+};
 /// The daily caps of warm-ups.
 pub const WARM_UP_CAP: Metric = Metric {
     name: "postrider.warm_up.cap",

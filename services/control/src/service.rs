@@ -98,6 +98,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let tenants =
         Tenants { directory: directory.clone(), keys: Arc::clone(keys), clock: Arc::clone(clock) };
     let list = deps.suppressions.clone();
+    suppressions::watch(&list.known, records, metrics);
     let suppressions =
         suppressions::start(list, queue, feed.clone(), history, Arc::clone(clock), memory, tasks)
             .await?;

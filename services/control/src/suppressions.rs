@@ -7,6 +7,7 @@ mod check;
 mod error;
 mod import;
 mod read;
+mod room;
 mod start;
 mod tidy;
 mod unnamed;
@@ -33,6 +34,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use self::check::{Target, key, optional_reason, optional_scope, recipient, suppression, target};
 pub(crate) use self::error::WriteError;
 use self::import::Import;
+pub(crate) use self::room::watch;
 pub use self::start::SuppressionDeps;
 pub(crate) use self::start::start;
 pub(crate) use self::writer::{Change, Writer};
@@ -85,7 +87,8 @@ impl Suppressions for SuppressionsService {
         if removal.is_forbidden(&self.writer.of_recipient(tenant, recipient).await?) {
             return Err(locked());
         }
-        let removing = self.writer.change_recipient(tenant, recipient, |shard| removal.apply(shard));
+        let removing =
+            self.writer.change_recipient(tenant, recipient, |shard| removal.apply(shard));
         let removed: usize = removing.await?.into_iter().sum();
         let removed = u32::try_from(removed).unwrap_or(u32::MAX);
         Ok(Response::new(RemoveSuppressionResponse { removed }))

@@ -83,7 +83,9 @@ impl SuppressionStore {
     pub async fn read(&self, id: &ShardId) -> Result<StoredShard, QueueError> {
         match self.stream.direct_get_last_for_subject(format!("{SHARD}{id}")).await {
             Ok(message) => Ok(StoredShard { revision: message.sequence, bytes: message.payload }),
-            Err(error) if error.kind() == DirectGetErrorKind::NotFound => Ok(StoredShard::default()),
+            Err(error) if error.kind() == DirectGetErrorKind::NotFound => {
+                Ok(StoredShard::default())
+            }
             Err(error) => Err(QueueError::from_request(error)),
         }
     }
@@ -108,7 +110,6 @@ impl SuppressionStore {
             Err(error) => Err(ChangeError::Queue(error)),
         }
     }
-
 }
 
 /// A record that is stored only if the subject's revision is still `based_on`.

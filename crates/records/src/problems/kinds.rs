@@ -85,4 +85,12 @@ kinds! {
         "Repair what is named here, or put another source into the pool with `postrider pool set`.");
 
     // Kinds of other areas follow.
+    SUPPRESSION_LIST_LARGE = warning("suppression_list_large", 0,
+        "The suppression list takes over 40 % of the memory of ingest's container or machine.",
+        "Nothing is dropped. But every ingest and worker holds the list, and is killed if it runs out of memory.",
+        "Give ingest and the workers more memory: 27 bytes for each entry, and as much again for mail.");
+    SUPPRESSION_SHARE_NEAR = warning("suppression_share_near", 0,
+        "A tenant has used about 80 % of its share of the suppression list.",
+        "Once it is used up, the tenant's keys cannot add or import addresses. Bounces, complaints and unsubscribes are still added.",
+        "Add further addresses with the admin key, or remove some, which makes room after 30 days.");
 }

@@ -63,10 +63,14 @@ fn a_list_is_open_at_its_first_gap() {
 #[test]
 fn no_page_token_leads_to_the_list_of_another_tenant() {
     let known = Suppressions::default();
-    let ids = ["_all.0", "aaa.0", "acme.0", "acme.1", "zzz.0"].map(|id| ShardId::parse(id).unwrap());
+    let ids =
+        ["_all.0", "aaa.0", "acme.0", "acme.1", "zzz.0"].map(|id| ShardId::parse(id).unwrap());
     ids.iter().for_each(|id| known.learn(id.clone(), 1, &closed(0..1)));
     let from = |start| known.newest(Some(&acme()), Some(start), 9);
-    assert_eq!(ids.each_ref().map(from), [vec![], vec![], vec![id(0)], vec![id(1), id(0)], vec![id(1), id(0)]]);
+    assert_eq!(
+        ids.each_ref().map(from),
+        [vec![], vec![], vec![id(0)], vec![id(1), id(0)], vec![id(1), id(0)]]
+    );
     assert_eq!(known.newest(None, None, 9).len(), ids.len());
 }
 

@@ -13,8 +13,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use api::v1::{
-    AddSuppressionRequest, ListSuppressionsRequest, Suppression, SuppressionScope,
-    WhySuppressedRequest,
+    AddSuppressionRequest, ListSuppressionsRequest, Suppression, SuppressionReason,
+    SuppressionScope, WhySuppressedRequest,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use model::{Clock as _, SystemClock};
@@ -160,7 +160,7 @@ struct ImportArgs {
     server: ServerArgs,
 }
 
-/// Why addresses of a file are suppressed.
+/// Why addresses are suppressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ReasonArg {
     /// The addresses do not exist. Stops all mail.
@@ -171,6 +171,17 @@ enum ReasonArg {
     Unsubscribe,
     /// An operator decided it. Stops all mail.
     Manual,
+}
+
+impl From<ReasonArg> for SuppressionReason {
+    fn from(reason: ReasonArg) -> Self {
+        match reason {
+            ReasonArg::HardBounce => Self::HardBounce,
+            ReasonArg::Complaint => Self::Complaint,
+            ReasonArg::Unsubscribe => Self::Unsubscribe,
+            ReasonArg::Manual => Self::Manual,
+        }
+    }
 }
 
 #[derive(Debug, Args)]

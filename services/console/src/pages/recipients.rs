@@ -177,7 +177,8 @@ fn lift_dialog(visit: &Visit, address: &str, suppression: &Suppression) -> Html 
         .hidden("address", address)
         .hidden("owner", &suppression.tenant)
         .hidden("scope", &suppression.scope.to_string())
-        .hidden("list", &suppression.list);
+        .hidden("list", &suppression.list)
+        .hidden("reason", &suppression.reason.to_string());
     Html::all(visit.may(Scope::Send).then(|| form.dialog("Lift", Look::Plain)))
 }
 

@@ -54,7 +54,8 @@ pub(super) fn suppression(
 ) -> Result<Suppression, Refusal> {
     let mut violations = Violations::default();
     let recipient = recipient(&asked.recipient, &mut violations);
-    let reason = optional_reason(asked.reason, &mut violations).unwrap_or(SuppressionReason::Manual);
+    let reason =
+        optional_reason(asked.reason, &mut violations).unwrap_or(SuppressionReason::Manual);
     if recipient.as_ref().is_some_and(is_whole_domain) && is_about_one_mailbox(reason) {
         // Exported bounce lists contain junk, and this would stop far too much mail.
         let problem = format!(
@@ -134,7 +135,10 @@ fn default_scope(reason: SuppressionReason) -> SuppressionScope {
 }
 
 /// Validates the requested reason, if there is one.
-pub(super) fn optional_reason(number: i32, violations: &mut Violations) -> Option<SuppressionReason> {
+pub(super) fn optional_reason(
+    number: i32,
+    violations: &mut Violations,
+) -> Option<SuppressionReason> {
     let reason = api::reason_from_wire(number);
     if reason.is_none() && number != 0 {
         violations.add("reason", format!("{number} is not a reason"));

@@ -23,7 +23,9 @@ pub(crate) enum WriteError {
     )]
     TooMany,
     /// The change would leave too little room in a shard.
-    #[error("these addresses are already suppressed for several reasons, with long notes; leave out the notes")]
+    #[error(
+        "these addresses are already suppressed for several reasons, with long notes; leave out the notes"
+    )]
     TooLong,
 }
 
@@ -33,9 +35,9 @@ impl From<WriteError> for Status {
         let refuse = |reason| status(Code::FailedPrecondition, reason, &error.to_string());
         match &error {
             WriteError::Unreadable(_) => refuse("RECORD_UNREADABLE"),
-            WriteError::TooMany | WriteError::TooLong | WriteError::Queue(QueueError::TooLarge(_)) => {
-                refuse("TOO_MANY_SUPPRESSIONS")
-            }
+            WriteError::TooMany
+            | WriteError::TooLong
+            | WriteError::Queue(QueueError::TooLarge(_)) => refuse("TOO_MANY_SUPPRESSIONS"),
             WriteError::Queue(_) | WriteError::Outdated => {
                 let problem = "the suppression list could not be read or changed; try again";
                 status(Code::Unavailable, "QUEUE_UNAVAILABLE", problem)

@@ -12,8 +12,8 @@ use runtime::Tasks;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Status, Streaming};
 
-use super::{WriteError, Writer};
 use super::check::{Target, suppression, target};
+use super::{WriteError, Writer};
 
 /// The maximum number of addresses that are stored together.
 const MAX_PART_ADDRESSES: usize = 100_000;

@@ -68,7 +68,9 @@ impl Draft {
 
     fn apply(&mut self, change: &Change, rules: &Rules, now: Timestamp) {
         match change {
-            Change::Add(new) => self.added.push(shard::add(&mut self.after, new.clone(), now).clone()),
+            Change::Add(new) => {
+                self.added.push(shard::add(&mut self.after, new.clone(), now).clone())
+            }
             Change::Event(event) => shard::take_in(&mut self.after, event, rules),
         }
     }
@@ -303,4 +305,3 @@ async fn concurrently<T>(
     let results: Vec<_> = stream::iter(changes).buffer_unordered(CONCURRENCY).collect().await;
     results.into_iter().collect()
 }
-

@@ -1,6 +1,6 @@
 //! The dashboard Queue and brokers: waiting mail, room in NATS and Redis, and the processes.
 
-use control::metrics::{WAITING, WAITING_OLDEST};
+use control::metrics::{SUPPRESSION_ENTRIES, SUPPRESSION_USAGE, WAITING, WAITING_OLDEST};
 use delivery::metrics::{ACTIVE_JOBS, LOCAL_LIMITS};
 use events::metrics::{LOG_LAG, LOG_LIMIT, LOG_SIZE};
 use ingest::metrics::{
@@ -55,6 +55,10 @@ fn room() -> Vec<Panel> {
             "At 70 % an alert fires. At 80 % ingest refuses mail.").thresholds(STORAGE),
         Panel::lines("Redis memory", BYTES, shown(&REDIS_MEMORY).max(&[]), "used",
             "It grows with the mail of the last `redis.retention`. Overview shows it as a share of the limit."),
+        Panel::lines("Suppression list", COUNT, shown(&SUPPRESSION_ENTRIES).max(&[]), "entries",
+            "Of all tenants. Every ingest and worker holds them in memory."),
+        Panel::lines("Memory for the suppression list", SHARE, shown(&SUPPRESSION_USAGE).max(&[]), "used",
+            "The list may take half of the memory of ingest. Beyond that, add memory.").thresholds(FULLNESS),
         Panel::lines("Size of each stream", BYTES, nonzero(&shown(&STREAM_SIZE).max(by)), name,
             "`T-` and `B-` hold ready transactional and bulk mail. `DT-` and `DB-` hold mail that waits for a later time."),
         Panel::lines("Streams that refuse entries when full", SHARE, bounded.max(by), name,

@@ -19,9 +19,9 @@ use csv::{ByteRecord, StringRecord};
 use futures_util::stream;
 use parking_lot::Mutex;
 
+use super::ImportArgs;
 use super::columns::{Columns, Line};
 use super::print::is_whole_domain;
-use super::{ImportArgs, ReasonArg};
 use crate::client::ApiClient;
 use crate::print::{EXIT_REFUSED, plural, print, print_stderr, refused};
 
@@ -262,12 +262,7 @@ impl Addresses {
             columns: columns(&mut records, args.column.as_deref())?,
             records,
             classifier: classifier.context("read the built-in classification rules")?,
-            reason: args.reason.map(|reason| match reason {
-                ReasonArg::HardBounce => SuppressionReason::HardBounce,
-                ReasonArg::Complaint => SuppressionReason::Complaint,
-                ReasonArg::Unsubscribe => SuppressionReason::Unsubscribe,
-                ReasonArg::Manual => SuppressionReason::Manual,
-            }),
+            reason: args.reason.map(SuppressionReason::from),
             scope: args.scope.scope(),
             list: args.scope.list(),
             skipped,

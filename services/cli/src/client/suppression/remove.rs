@@ -2,7 +2,9 @@
 
 use std::process::ExitCode;
 
-use api::v1::{RemoveSuppressionRequest, SuppressionReason, SuppressionScope, WhySuppressedRequest};
+use api::v1::{
+    RemoveSuppressionRequest, SuppressionReason, SuppressionScope, WhySuppressedRequest,
+};
 use clap::Args;
 use model::{Clock as _, SystemClock};
 use tonic::{Code, Status};
@@ -24,7 +26,7 @@ pub(super) struct RemoveArgs {
     #[command(flatten)]
     scope: ScopeArgs,
 
-    /// Only the suppressions with this reason. Default: every reason.
+    /// Only the suppressions with this reason, whichever mail they stop.
     #[arg(long, value_enum)]
     reason: Option<ReasonArg>,
 
@@ -64,7 +66,7 @@ async fn remove(client: &ApiClient, args: &RemoveArgs, address: &str) -> Result<
     let tenant = &args.of.tenant;
     let scope = match args.scope.scope() {
         // The default of `add`. An unsubscription is never removed by accident.
-        SuppressionScope::Unspecified => SuppressionScope::All,
+        SuppressionScope::Unspecified if args.reason.is_none() => SuppressionScope::All,
         scope => scope,
     };
     let request = RemoveSuppressionRequest {
