@@ -89,7 +89,8 @@ impl Dialect {
             return Err(Error::new(status, "COMPRESSION_UNKNOWN", problem));
         }
         let segments = head.uri.path().split('/').filter(|segment| !segment.is_empty());
-        let segments = Vec::from_iter(segments.map(|it| percent_decode_str(it).decode_utf8_lossy()));
+        let segments =
+            Vec::from_iter(segments.map(|it| percent_decode_str(it).decode_utf8_lossy()));
         let path = Vec::from_iter(segments.iter().map(|segment| &**segment));
         match self {
             Self::Resend => resend::translate(head, &path),

@@ -89,7 +89,12 @@ pub(crate) fn url_encoded(mut rest: Bytes) -> impl Iterator<Item = Entry> {
 
 /// The parts of `body`. A body without its last boundary is an error, because its last part may be cut off.
 fn multipart(body: Bytes, delimiter: String) -> impl Iterator<Item = Result<Entry, Error>> {
-    let malformed = || Error::invalid("body", "is not complete multipart/form-data with the boundary of Content-Type");
+    let malformed = || {
+        Error::invalid(
+            "body",
+            "is not complete multipart/form-data with the boundary of Content-Type",
+        )
+    };
     // The first boundary needs no line break before it.
     let first = &delimiter.as_bytes()["\r\n".len()..];
     let start = memmem::find(&body, first).map(|at| body.slice(at + first.len()..));

@@ -14,7 +14,8 @@ const MAX_BYTES: usize = 1 << 20;
 
 /// Reads `input` as a multipart form, and as the value of a field in one.
 pub fn fuzz_forms(input: &[u8]) {
-    let Some(Ok(form)) = head("POST", b"/", &[("content-type", MULTIPART.as_bytes())]).map(|head| Form::of(&head))
+    let Some(Ok(form)) =
+        head("POST", b"/", &[("content-type", MULTIPART.as_bytes())]).map(|head| Form::of(&head))
     else {
         return;
     };
@@ -34,7 +35,12 @@ pub fn fuzz_requests(input: &[u8]) {
     let routes: [(&str, &str, &str, &str); 9] = [
         ("/emails", "", "{", "}"),
         ("/emails/batch", "", "[", "]"),
-        ("/v3/mail/send", "", r#"{"subject":"-a-","personalizations":[{"to":[{"email":"a@b.example"}],"#, "}]}"),
+        (
+            "/v3/mail/send",
+            "",
+            r#"{"subject":"-a-","personalizations":[{"to":[{"email":"a@b.example"}],"#,
+            "}]}",
+        ),
         ("/v2/email/outbound-emails", "", r#"{"Content":{"Simple":{"#, "}}}"),
         ("/", "", "Action=SendEmail&", ""),
         ("/", "", "Action=SendRawEmail&", ""),
@@ -59,14 +65,17 @@ pub fn fuzz_signatures(input: &[u8]) {
     let signed = next("AWS4-HMAC-SHA256 Credential=id/19700101/r/ses/aws4_request, ");
     let (uri, date, host) = (next("/"), next("19700101T00"), next(""));
     let headers = [("authorization", &signed[..]), ("x-amz-date", &date), ("host", &host)];
-    let signature = head("POST", &uri, &headers).map(|head| Signature::of(&head, Timestamp::UNIX_EPOCH));
+    let signature =
+        head("POST", &uri, &headers).map(|head| Signature::of(&head, Timestamp::UNIX_EPOCH));
     if let Some(Ok(signature)) = signature {
         assert!(signature.verify("secret").is_err());
     }
 }
 
 fn translate(head: Option<&Parts>, body: &[u8]) {
-    let Some((head, dialect)) = head.and_then(|it| Some((it, Dialect::of(&it.method, &it.uri, &it.headers)?))) else {
+    let Some((head, dialect)) =
+        head.and_then(|it| Some((it, Dialect::of(&it.method, &it.uri, &it.headers)?)))
+    else {
         return;
     };
     let (body, mut wire) = (Bytes::copy_from_slice(body), Vec::new());
@@ -82,7 +91,8 @@ fn translate(head: Option<&Parts>, body: &[u8]) {
 
 fn head(method: &str, uri: &[u8], headers: &[(&str, &[u8])]) -> Option<Parts> {
     let start = Request::builder().method(method).uri(uri);
-    let request = headers.iter().fold(start, |request, (name, value)| request.header(*name, *value));
+    let request =
+        headers.iter().fold(start, |request, (name, value)| request.header(*name, *value));
     Some(request.body(()).ok()?.into_parts().0)
 }
 
@@ -95,8 +105,10 @@ mod tests {
     /// Texts of the words that the fuzzer's dictionaries have, and of a few other bytes.
     fn inputs(dictionary: &'static str) -> impl Strategy<Value = Vec<u8>> {
         let words = dictionary.lines().filter_map(|line| line.strip_prefix('"')?.strip_suffix('"'));
-        let unescaped = |word: &str| word.replace("\\x0d", "\r").replace("\\x0a", "\n").replace("\\\"", "\"");
-        let words = prop::sample::select(Vec::from_iter(words.map(|word| unescaped(word).into_bytes())));
+        let unescaped =
+            |word: &str| word.replace("\\x0d", "\r").replace("\\x0a", "\n").replace("\\\"", "\"");
+        let words =
+            prop::sample::select(Vec::from_iter(words.map(|word| unescaped(word).into_bytes())));
         let piece = prop_oneof![9 => words, 1 => prop::collection::vec(any::<u8>(), 0..4)];
         prop::collection::vec(piece, 0..12).prop_map(|pieces| pieces.concat())
     }

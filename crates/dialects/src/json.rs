@@ -95,7 +95,10 @@ impl Field {
     }
 
     /// Converts the items of a list that are set. A single value counts as a list of one.
-    pub(crate) fn list<T>(self, read: impl FnMut(Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+    pub(crate) fn list<T>(
+        self,
+        read: impl FnMut(Self) -> Result<T, Error>,
+    ) -> Result<Vec<T>, Error> {
         let Self { path, value } = self;
         let items = match value {
             Value::Array(items) => items,

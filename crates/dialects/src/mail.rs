@@ -33,11 +33,12 @@ pub(crate) fn bare_address(text: &str) -> Option<String> {
 pub(crate) fn recipient(field: &str, text: String) -> Result<String, Error> {
     // In "bob, ann@example.com", "bob" would be taken for a name.
     let is_list = text.contains(',') && !text.contains(['<', '"', '(']);
-    let problem = match bare_address(&text).filter(|_| !is_list).map(|address| Address::accept(&address)) {
-        Some(Ok(_)) => return Ok(text),
-        Some(Err(problem)) => problem.to_string(),
-        None => "is not an address; write ann@example.com or Ann <ann@example.com>".to_owned(),
-    };
+    let problem =
+        match bare_address(&text).filter(|_| !is_list).map(|address| Address::accept(&address)) {
+            Some(Ok(_)) => return Ok(text),
+            Some(Err(problem)) => problem.to_string(),
+            None => "is not an address; write ann@example.com or Ann <ann@example.com>".to_owned(),
+        };
     Err(Error::invalid(field, format!("{} {problem}", quoted(&text))))
 }
 
@@ -67,7 +68,10 @@ pub(crate) fn add_label(tags: &mut HashMap<String, String>, name: String) {
 }
 
 /// An idempotency key of our API for any `parts`. `origin` keeps it apart from the keys of other APIs.
-pub(crate) fn idempotency_key<'a>(origin: &str, parts: impl IntoIterator<Item = &'a [u8]>) -> String {
+pub(crate) fn idempotency_key<'a>(
+    origin: &str,
+    parts: impl IntoIterator<Item = &'a [u8]>,
+) -> String {
     let mut hash = Context::new(&SHA256);
     for part in parts {
         hash.update(&(part.len() as u64).to_be_bytes());
@@ -108,7 +112,10 @@ pub(crate) fn take_options(raw: &Bytes, prefix: &str) -> Result<(Vec<HeaderField
             }
         }
         if options.len() > MAX_OPTIONS {
-            return Err(Error::invalid(prefix, format!("begins more than {MAX_OPTIONS} fields; remove some")));
+            return Err(Error::invalid(
+                prefix,
+                format!("begins more than {MAX_OPTIONS} fields; remove some"),
+            ));
         }
     }
     if options.is_empty() {

@@ -44,7 +44,9 @@ pub(crate) fn translate(head: &Parts, path: &[&str]) -> Result<Call, Error> {
         ("GET", ["v3", _, "events", cursor]) => list::later_page(head, cursor),
         ("DELETE", ["v3", _, "bounces", address]) => lift(address, SuppressionReason::HardBounce),
         ("DELETE", ["v3", _, "complaints", address]) => lift(address, SuppressionReason::Complaint),
-        ("DELETE", ["v3", _, "unsubscribes", address]) => lift(address, SuppressionReason::Unsubscribe),
+        ("DELETE", ["v3", _, "unsubscribes", address]) => {
+            lift(address, SuppressionReason::Unsubscribe)
+        }
         _ => Err(Error::no_route(&route(head), SUPPORTED)),
     }
 }

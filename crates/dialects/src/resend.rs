@@ -5,7 +5,10 @@ mod message;
 
 use std::sync::{Arc, OnceLock};
 
-use api::v1::{CancelRequest, CancelResponse, GetRequest, GetResponse, SubmitBatchRequest, SubmitBatchResponse, SubmitRequest};
+use api::v1::{
+    CancelRequest, CancelResponse, GetRequest, GetResponse, SubmitBatchRequest,
+    SubmitBatchResponse, SubmitRequest,
+};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, StatusCode};
@@ -57,7 +60,10 @@ pub(crate) fn refuse(error: &Error) -> Response<String> {
         _ => (error.status, "validation_error"),
     };
     let message = error.message_with(FIELDS);
-    json_response(status, &json!({ "statusCode": status.as_u16(), "name": name, "message": message }))
+    json_response(
+        status,
+        &json!({ "statusCode": status.as_u16(), "name": name, "message": message }),
+    )
 }
 
 fn send(key: String) -> Call {
@@ -65,7 +71,9 @@ fn send(key: String) -> Call {
         Ok(single(SubmitRequest { idempotency_key: key.clone(), ..message(json::parse(body)?)? }))
     };
     Call::submit(json::weigh, request, |batch| {
-        outcome::answer(batch, |sent| json_response(StatusCode::OK, &json!({ "id": sent.message_id })))
+        outcome::answer(batch, |sent| {
+            json_response(StatusCode::OK, &json!({ "id": sent.message_id }))
+        })
     })
 }
 
@@ -114,7 +122,9 @@ fn cancel(id: String) -> Call {
     let request = CancelRequest { id: id.clone() };
     Call::of("/postrider.v1.Messages/Cancel", request, move |cancelled: CancelResponse| {
         match cancelled.cancelling_job_ids.is_empty() {
-            true => Err(Error::invalid("id", "this email no longer waits: it was sent or cancelled")),
+            true => {
+                Err(Error::invalid("id", "this email no longer waits: it was sent or cancelled"))
+            }
             false => Ok(Answer::json(&json!({ "object": "email", "id": id }))),
         }
     })
@@ -125,7 +135,8 @@ fn email(found: &GetResponse) -> Value {
     let job = found.jobs.first();
     let first = job.and_then(|job| job.events.first());
     let summary = first.and_then(|event| event.message.as_ref());
-    let time = |time: Option<prost_types::Timestamp>| Some(api::timestamp_from_wire(&time?)?.to_string());
+    let time =
+        |time: Option<prost_types::Timestamp>| Some(api::timestamp_from_wire(&time?)?.to_string());
     let accepted = first.filter(|event| event.kind() == api::v1::EventKind::Accepted);
     json!({
         "object": "email",

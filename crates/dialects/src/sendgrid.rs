@@ -36,7 +36,8 @@ pub(crate) fn translate(head: &Parts, path: &[&str], max_bytes: usize) -> Result
     }
     let is_sandbox = Arc::new(AtomicBool::new(false));
     let was_sandbox = Arc::clone(&is_sandbox);
-    let weigh = move |body: &Bytes| Weight { bytes: copies::room(body, max_bytes), ..json::weigh(body) };
+    let weigh =
+        move |body: &Bytes| Weight { bytes: copies::room(body, max_bytes), ..json::weigh(body) };
     let request = move |body: &Bytes| {
         let mail = message::read(json::parse(body)?)?;
         is_sandbox.store(mail.options.dry_run, Ordering::Relaxed);
@@ -61,5 +62,8 @@ pub(crate) fn refuse(error: &Error) -> Response<String> {
     };
     let message = error.message_with(FIELDS);
     let field = message.split_once(": ").map(|(field, _)| field).filter(|it| !it.contains(' '));
-    json_response(status, &json!({ "errors": [{ "message": message, "field": field, "help": null }] }))
+    json_response(
+        status,
+        &json!({ "errors": [{ "message": message, "field": field, "help": null }] }),
+    )
 }

@@ -71,7 +71,8 @@ impl Mail {
                 Content::Raw(without_options(&raw, &mut request)?)
             }
         };
-        for (name, value) in tags.into_iter().chain([(CONFIGURATION_SET.into(), configuration_set)]) {
+        for (name, value) in tags.into_iter().chain([(CONFIGURATION_SET.into(), configuration_set)])
+        {
             add_metadata(&mut request.tags, name, value);
         }
         Ok(SubmitRequest { content: Some(content), ..request })
@@ -91,7 +92,8 @@ fn without_options(raw: &Bytes, request: &mut SubmitRequest) -> Result<Bytes, Er
                 for tag in option.value.split(',').filter(|tag| !tag.trim().is_empty()) {
                     let pair = tag.split_once('=').filter(|_| request.tags.len() < MAX_TAGS);
                     let problem = "must be a few tags such as name=value, other=value";
-                    let (name, value) = pair.ok_or_else(|| Error::invalid(&option.name, problem))?;
+                    let (name, value) =
+                        pair.ok_or_else(|| Error::invalid(&option.name, problem))?;
                     add_metadata(&mut request.tags, name.trim().into(), value.trim().into());
                 }
             }
@@ -115,7 +117,11 @@ fn get_quota(answer: fn(&Quota) -> Response<String>) -> Call {
         let quotas = caller.quotas.unwrap_or_default();
         let per_second = Some(quotas.messages_per_second).filter(|rate| *rate > 0);
         Ok(Answer::Done(answer(&Quota {
-            per_day: if quotas.messages_per_day > 0 { quotas.messages_per_day as f64 } else { -1.0 },
+            per_day: if quotas.messages_per_day > 0 {
+                quotas.messages_per_day as f64
+            } else {
+                -1.0
+            },
             per_second: per_second.unwrap_or(UNLIMITED_RATE).into(),
         })))
     })

@@ -13,8 +13,8 @@
 //! our own signatures are made after it. Parts of multipart/signed must have 7 bits from the start (RFC 1847 section
 //! 2.1), so 8-bit content in them is an obstacle.
 
-mod encoding;
 mod blanks;
+mod encoding;
 mod header;
 mod line_ends;
 mod long_lines;
@@ -25,8 +25,8 @@ mod text;
 
 use std::borrow::Cow;
 
-use encoding::Encoding;
 pub use blanks::{TextWithBlanks, escape_html, fill_blanks, size_in_blank};
+use encoding::Encoding;
 use header::{Fields, MediaType};
 pub use line_ends::with_crlf;
 pub use long_lines::{LINE_LIMIT, fit_lines};

@@ -247,7 +247,8 @@ fn quote(html: &[u8], anchor: &Anchor) -> Option<u8> {
 /// The `value` of an `href`, with its character references decoded as in an attribute: `&copy=2` stays. `None` if the
 /// attribute would end inside it, as it can with a recipient's value.
 fn href(value: &[u8], quote: Option<u8>) -> Option<String> {
-    let ends = |byte: &u8| quote.map_or(byte.is_ascii_whitespace() || *byte == b'>', |it| it == *byte);
+    let ends =
+        |byte: &u8| quote.map_or(byte.is_ascii_whitespace() || *byte == b'>', |it| it == *byte);
     // A reference such as `&amp;` has five bytes for one.
     if value.len() > 5 * MAX_TARGET_BYTES || value.iter().any(ends) {
         return None;

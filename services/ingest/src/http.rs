@@ -37,7 +37,10 @@ pub(crate) fn beside(grpc: Router, signatures: Signatures) -> Router {
     Router::new().fallback(serve).with_state((grpc, Arc::new(signatures)))
 }
 
-async fn serve(State((grpc, signatures)): State<(Router, Arc<Signatures>)>, request: Request) -> Response {
+async fn serve(
+    State((grpc, signatures)): State<(Router, Arc<Signatures>)>,
+    request: Request,
+) -> Response {
     if is_grpc(request.headers()) {
         return call(grpc, request).await;
     }

@@ -97,7 +97,8 @@ fn copies_have_their_own_values(reader: &Reader) -> anyhow::Result<()> {
 
 async fn events_have_their_own_values(cluster: &Cluster) -> anyhow::Result<()> {
     let events = cluster.api(0)?.events().await?;
-    let is_wanted = |event: &Event| [EventKind::Accepted, EventKind::Delivered].contains(&event.kind());
+    let is_wanted =
+        |event: &Event| [EventKind::Accepted, EventKind::Delivered].contains(&event.kind());
     let events = events.try_filter(|event| std::future::ready(is_wanted(event)));
     let events = events.take(2 * READERS).try_collect::<Vec<Event>>();
     for event in tokio::time::timeout(PATIENCE, events).await?? {

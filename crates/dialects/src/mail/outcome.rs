@@ -24,7 +24,8 @@ pub(crate) fn accepted(result: SubmitResult) -> Result<SubmitResponse, Error> {
     let errors = errors.filter(|(_, error)| error.reason != "SUPPRESSED");
     let errors = Vec::from_iter(errors.map(|(one, error)| (&one.recipient, Error::from(error))));
     // A client must learn that a retry can help.
-    let Some((recipient, error)) = errors.iter().min_by_key(|(_, error)| !is_temporary(error)) else {
+    let Some((recipient, error)) = errors.iter().min_by_key(|(_, error)| !is_temporary(error))
+    else {
         return Ok(accepted);
     };
     let message = format!(

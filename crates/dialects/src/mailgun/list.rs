@@ -155,7 +155,8 @@ impl Cursor {
 impl Location {
     fn of(head: &Parts) -> Self {
         let direct = head.extensions.get::<Scheme>().map_or("http", Scheme::as_str);
-        let is_secure = header_text(head, "x-forwarded-proto").is_some_and(|it| it.starts_with("https"));
+        let is_secure =
+            header_text(head, "x-forwarded-proto").is_some_and(|it| it.starts_with("https"));
         let authority = head.uri.authority().map(|it| it.as_str());
         let host = authority.or_else(|| header_text(head, "host")).unwrap_or("localhost");
         let segments = head.uri.path().split('/').filter(|segment| !segment.is_empty());
@@ -180,7 +181,8 @@ fn terms(name: &str, text: &str, operator: &str) -> Result<Vec<String>, Error> {
     let terms = text.trim_matches(['(', ')', ' ']).split(operator).map(str::trim);
     let term = |term: &str| match term.split(' ').any(|word| ["AND", "OR", "NOT"].contains(&word)) {
         true => {
-            let problem = format!("{} is not supported; join names only by{operator}", quoted(text));
+            let problem =
+                format!("{} is not supported; join names only by{operator}", quoted(text));
             Err(Error::invalid(name, problem.trim_end()))
         }
         false => Ok(term.trim_matches('"').to_owned()),

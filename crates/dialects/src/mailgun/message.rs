@@ -79,7 +79,11 @@ impl Message {
                 return Err(Error::invalid(name, problem));
             }
             (_, Some(("h", field))) => {
-                add_field(parts, field.to_owned(), variables::without_opt_outs(field, entry.text()?));
+                add_field(
+                    parts,
+                    field.to_owned(),
+                    variables::without_opt_outs(field, entry.text()?),
+                );
             }
             ("from", _) => set_once(&mut parts.from, &entry)?,
             ("subject", _) => set_once(&mut parts.subject, &entry)?,
@@ -158,7 +162,8 @@ fn addresses(field: &str, text: &str) -> Result<Vec<String>, Error> {
         }
     }
     found.push(&text[start..]);
-    let found = found.into_iter().map(|one| one.trim_matches(|c: char| c == ',' || c.is_whitespace()));
+    let found =
+        found.into_iter().map(|one| one.trim_matches(|c: char| c == ',' || c.is_whitespace()));
     found.filter(|one| !one.is_empty()).map(|one| recipient(field, one.to_owned())).collect()
 }
 

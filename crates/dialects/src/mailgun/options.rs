@@ -67,7 +67,8 @@ impl Options {
             return self.set(known.ok_or_else(|| Error::unsupported(name))?.1, value);
         }
         let fits = Some(value).filter(|value| value.len() <= MAX_VARIABLES_BYTES);
-        let variables = fits.and_then(|value| serde_json::from_str::<serde_json::Map<_, _>>(value).ok());
+        let variables =
+            fits.and_then(|value| serde_json::from_str::<serde_json::Map<_, _>>(value).ok());
         let problem = "must be a JSON object of at most 16 KiB";
         for (variable, value) in variables.ok_or_else(|| Error::invalid(name, problem))? {
             self.set_variable(&variable, json::text_of(value));
@@ -78,7 +79,8 @@ impl Options {
     pub(super) fn into_request(self) -> SubmitRequest {
         let off = self.tracking.filter(|is_on| !is_on);
         let (opens, clicks) = (self.opens.or(off), self.clicks.or(off));
-        let tracking = opens.or(clicks).map(|_| MessageTracking { opens, clicks, anonymous: false });
+        let tracking =
+            opens.or(clicks).map(|_| MessageTracking { opens, clicks, anonymous: false });
         SubmitRequest { tracking, ..self.request }
     }
 }
@@ -103,7 +105,8 @@ pub(super) fn time(name: &str, text: &str) -> Result<model::Timestamp, Error> {
         parser.parse_timestamp(text.replace(" UTC", " +0000")).ok()
     };
     seconds().or_else(dated).or_else(|| text.parse().ok()).ok_or_else(|| {
-        let problem = format!("{} is not a time; write Thu, 24 Dec 2026 18:00:00 +0000", quoted(text));
+        let problem =
+            format!("{} is not a time; write Thu, 24 Dec 2026 18:00:00 +0000", quoted(text));
         Error::invalid(name, problem)
     })
 }

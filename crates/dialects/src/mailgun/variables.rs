@@ -69,8 +69,15 @@ pub(super) fn personalize(
             }
             values.insert(format!("%recipient.{name}%"), value);
         }
-        values.extend(built_in.iter().map(|name| ((*name).to_owned(), own_value(name, &to, &address))));
-        request.personalizations.push(Personalization { to, values, tags, ..Personalization::default() });
+        values.extend(
+            built_in.iter().map(|name| ((*name).to_owned(), own_value(name, &to, &address))),
+        );
+        request.personalizations.push(Personalization {
+            to,
+            values,
+            tags,
+            ..Personalization::default()
+        });
     }
     unescaped(request);
     Ok(())

@@ -68,6 +68,7 @@ fn time(field: Field) -> Result<Option<prost_types::Timestamp>, Error> {
         return Ok(None);
     }
     let time = field.value.as_str().and_then(|text| text.parse::<Timestamp>().ok());
-    let problem = "must be a time such as 2026-12-24T18:00:00Z; Postrider does not read times in words";
+    let problem =
+        "must be a time such as 2026-12-24T18:00:00Z; Postrider does not read times in words";
     Ok(Some(api::timestamp_to_wire(time.ok_or_else(|| field.invalid(problem))?)))
 }

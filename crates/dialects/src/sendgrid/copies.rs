@@ -42,7 +42,9 @@ pub(super) fn messages(mut mail: Mail, room: usize) -> Result<SubmitBatchRequest
     let is_alone = envelopes.len() == 1;
     let (mut messages, mut shared, mut copies) = (Vec::new(), HashMap::new(), HashMap::new());
     for envelope in envelopes {
-        let ([to], [], [], false) = (&envelope.to[..], &envelope.cc[..], &envelope.bcc[..], is_alone) else {
+        let ([to], [], [], false) =
+            (&envelope.to[..], &envelope.cc[..], &envelope.bcc[..], is_alone)
+        else {
             messages.push(own_message(&mail, envelope, &mut room)?);
             continue;
         };
@@ -62,9 +64,14 @@ pub(super) fn messages(mut mail: Mail, room: usize) -> Result<SubmitBatchRequest
 }
 
 /// A copy of what all personalizations share, with the sender and time of `envelope`.
-fn start(mail: &Mail, envelope: &Envelope, room: &mut Room) -> Result<(SubmitRequest, MessageParts), Error> {
+fn start(
+    mail: &Mail,
+    envelope: &Envelope,
+    room: &mut Room,
+) -> Result<(SubmitRequest, MessageParts), Error> {
     let Mail { options, parts, .. } = mail;
-    let entries = options.tags.len() + parts.headers.len() + parts.attachments.len() + parts.reply_to.len();
+    let entries =
+        options.tags.len() + parts.headers.len() + parts.attachments.len() + parts.reply_to.len();
     room.take(options.encoded_len() + parts.encoded_len() + entries * ENTRY_BYTES)?;
     let mut parts = parts.clone();
     if !envelope.from.is_empty() {
@@ -125,7 +132,9 @@ fn fill_in<'a>(
     let finder = finder.build(substitutions.keys()).map_err(internal)?;
     let values = Vec::from_iter(substitutions.values().map(String::as_str));
     for text in texts {
-        let growth = |found: aho_corasick::Match| values[found.pattern().as_usize()].len().saturating_sub(found.len());
+        let growth = |found: aho_corasick::Match| {
+            values[found.pattern().as_usize()].len().saturating_sub(found.len())
+        };
         room.take(finder.find_iter(text.as_str()).map(growth).sum())?;
         *text = finder.replace_all(text, &values);
     }

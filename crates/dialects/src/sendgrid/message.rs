@@ -117,7 +117,8 @@ fn headers(field: Field) -> Result<Vec<(String, String)>, Error> {
 }
 
 fn add_content(parts: &mut MessageParts, field: Field) -> Result<(), Error> {
-    let unknown = field.invalid("must have the type text/plain, text/html or text/calendar, each once");
+    let unknown =
+        field.invalid("must have the type text/plain, text/html or text/calendar, each once");
     let mut content = field.object()?;
     let (content_type, value) = (content.text("type")?, content.text("value")?);
     let media_type = content_type.split(';').next().unwrap_or_default();

@@ -49,14 +49,17 @@ impl Signature {
             return Err(Error::new(StatusCode::FORBIDDEN, MISSING, problem));
         };
         let field = |name: &str| {
-            let found = fields.split(',').find_map(|it| it.trim().strip_prefix(name)?.strip_prefix('='));
+            let found =
+                fields.split(',').find_map(|it| it.trim().strip_prefix(name)?.strip_prefix('='));
             found.ok_or_else(|| invalid(format!("it has no {name}")))
         };
         let (access_key_id, scope) = field("Credential")?.split_once('/').unwrap_or_default();
         let time = signing_time(head, now)?;
         if !matches!(scope.split('/').collect::<Vec<_>>()[..], [day, _, _, "aws4_request"] if time.get(..8) == Some(day))
         {
-            return Err(invalid("Credential must be id/date/region/ses/aws4_request, with the date of the request"));
+            return Err(invalid(
+                "Credential must be id/date/region/ses/aws4_request, with the date of the request",
+            ));
         }
         if header_text(head, "x-amz-content-sha256").is_some_and(|hash| hash.contains("PAYLOAD")) {
             return Err(invalid("the body is not signed as a whole; turn on payload signing"));
@@ -100,13 +103,17 @@ impl Signature {
 
 /// The time of the request, as it is signed.
 fn signing_time(head: &Parts, now: Timestamp) -> Result<String, Error> {
-    let text = header_text(head, "x-amz-date").or_else(|| header_text(head, "date")).unwrap_or_default();
-    let basic = DateTime::strptime(TIME_FORMAT, text).and_then(|time| Offset::UTC.to_timestamp(time));
+    let text =
+        header_text(head, "x-amz-date").or_else(|| header_text(head, "date")).unwrap_or_default();
+    let basic =
+        DateTime::strptime(TIME_FORMAT, text).and_then(|time| Offset::UTC.to_timestamp(time));
     let time = basic.or_else(|_| jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text));
     let time = time.map_err(|_| invalid("X-Amz-Date must be a time such as 20261224T180000Z"))?;
     if now.duration_since(time).abs() > MAX_CLOCK_ERROR {
         // Clients look for these first words, and then correct their clocks.
-        let problem = format!("Signature expired: it is of {time}, more than 5 minutes from {now:.0}; set the clock");
+        let problem = format!(
+            "Signature expired: it is of {time}, more than 5 minutes from {now:.0}; set the clock"
+        );
         return Err(Error::new(StatusCode::FORBIDDEN, INVALID, problem));
     }
     Ok(time.strftime(TIME_FORMAT).to_string())
@@ -116,19 +123,24 @@ fn signing_time(head: &Parts, now: Timestamp) -> Result<String, Error> {
 fn canonical(head: &Parts, signed_headers: &str) -> Result<Vec<u8>, Error> {
     let names = Vec::from_iter(signed_headers.split(';'));
     // The order also keeps a stranger from repeating a long header many times.
-    if !names.contains(&"host") || !names.is_sorted_by(|one, next| one < next) || signed_headers.contains(char::is_uppercase) {
+    if !names.contains(&"host")
+        || !names.is_sorted_by(|one, next| one < next)
+        || signed_headers.contains(char::is_uppercase)
+    {
         return Err(invalid("SignedHeaders must have host, and be sorted and in lower case"));
     }
     let encoded = |bytes: &[u8]| percent_encode(bytes, RESERVED).to_string();
     let query = url_encoded(head.uri.query().unwrap_or_default().to_owned().into());
-    let mut query = Vec::from_iter(query.map(|it| (encoded(it.name.as_bytes()), encoded(&it.value))));
+    let mut query =
+        Vec::from_iter(query.map(|it| (encoded(it.name.as_bytes()), encoded(&it.value))));
     query.sort_unstable();
     let query = Vec::from_iter(query.iter().map(|(name, value)| format!("{name}={value}")));
     // The path is encoded a second time.
     let path = percent_encode(head.uri.path().as_bytes(), RESERVED_IN_PATH);
     let mut text = format!("{}\n{path}\n{}\n", head.method, query.join("&")).into_bytes();
     for name in names {
-        let mut values = Vec::from_iter(head.headers.get_all(name).iter().map(|it| trimmed(it.as_bytes())));
+        let mut values =
+            Vec::from_iter(head.headers.get_all(name).iter().map(|it| trimmed(it.as_bytes())));
         if name == "host" && values.is_empty() {
             // HTTP/2 has no such header.
             values.extend(head.uri.authority().map(|host| host.as_str().as_bytes().to_vec()));

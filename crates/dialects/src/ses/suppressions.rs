@@ -3,8 +3,9 @@
 //! SES has two reasons. Complaints and unsubscribes are shown as COMPLAINT, and all others as BOUNCE.
 
 use api::v1::{
-    AddSuppressionRequest, ListSuppressionsRequest, ListSuppressionsResponse, RemoveSuppressionRequest,
-    RemoveSuppressionResponse, Suppression, SuppressionReason, WhySuppressedRequest, WhySuppressedResponse,
+    AddSuppressionRequest, ListSuppressionsRequest, ListSuppressionsResponse,
+    RemoveSuppressionRequest, RemoveSuppressionResponse, Suppression, SuppressionReason,
+    WhySuppressedRequest, WhySuppressedResponse,
 };
 use bytes::Bytes;
 use http::StatusCode;
@@ -31,23 +32,32 @@ pub(super) fn put() -> Call {
         };
         destination.finish(request)
     };
-    Call::new("/postrider.v1.Suppressions/Add", json::weigh, request, |_: Suppression| done(&json!({})))
+    Call::new("/postrider.v1.Suppressions/Add", json::weigh, request, |_: Suppression| {
+        done(&json!({}))
+    })
 }
 
 pub(super) fn get(address: &str, now: Timestamp) -> Call {
     let address = address.to_owned();
-    let request = WhySuppressedRequest { recipient: address.clone(), ..WhySuppressedRequest::default() };
+    let request =
+        WhySuppressedRequest { recipient: address.clone(), ..WhySuppressedRequest::default() };
     Call::of("/postrider.v1.Suppressions/Why", request, move |found: WhySuppressedResponse| {
         let is_in_force = |one: &&Suppression| {
-            one.removed_at.is_none() && one.expires_at.is_none_or(|end| end.seconds > now.as_second())
+            one.removed_at.is_none()
+                && one.expires_at.is_none_or(|end| end.seconds > now.as_second())
         };
         let current = found.suppressions.iter().find(is_in_force);
-        done(&json!({ "SuppressedDestination": destination(&address, current.ok_or_else(not_found)?) }))
+        done(
+            &json!({ "SuppressedDestination": destination(&address, current.ok_or_else(not_found)?) }),
+        )
     })
 }
 
 pub(super) fn delete(address: &str) -> Call {
-    let request = RemoveSuppressionRequest { recipient: address.to_owned(), ..RemoveSuppressionRequest::default() };
+    let request = RemoveSuppressionRequest {
+        recipient: address.to_owned(),
+        ..RemoveSuppressionRequest::default()
+    };
     let answer = |answer: RemoveSuppressionResponse| match answer.removed {
         0 => Err(not_found()),
         _ => done(&json!({})),
@@ -61,7 +71,11 @@ pub(super) fn list(head: &Parts) -> Result<Call, Error> {
     let query = url_encoded(head.uri.query().unwrap_or_default().to_owned().into());
     for entry in query.filter(|entry| !entry.value.is_empty()) {
         let text = entry.text()?;
-        let time = || text.parse().map_err(|_| Error::invalid(&entry.name, "must be a time such as 2026-12-24T18:00:00Z"));
+        let time = || {
+            text.parse().map_err(|_| {
+                Error::invalid(&entry.name, "must be a time such as 2026-12-24T18:00:00Z")
+            })
+        };
         match entry.name.as_str() {
             "NextToken" => request.page_token = text,
             "Reason" => reasons.push(checked_reason(text)?),
@@ -77,15 +91,19 @@ pub(super) fn list(head: &Parts) -> Result<Call, Error> {
             && since.is_none_or(|since| (start..=end).contains(&since))
             && (reasons.is_empty() || reasons.iter().any(|wanted| wanted == reason(one)))
     };
-    Ok(Call::of("/postrider.v1.Suppressions/List", request, move |page: ListSuppressionsResponse| {
-        let wanted = page.suppressions.iter().filter(|one| is_wanted(one));
-        let summaries = Value::from_iter(wanted.map(|one| destination(&one.recipient, one)));
-        let mut body = json!({ "SuppressedDestinationSummaries": summaries });
-        if !page.next_page_token.is_empty() {
-            body["NextToken"] = page.next_page_token.into();
-        }
-        done(&body)
-    }))
+    Ok(Call::of(
+        "/postrider.v1.Suppressions/List",
+        request,
+        move |page: ListSuppressionsResponse| {
+            let wanted = page.suppressions.iter().filter(|one| is_wanted(one));
+            let summaries = Value::from_iter(wanted.map(|one| destination(&one.recipient, one)));
+            let mut body = json!({ "SuppressedDestinationSummaries": summaries });
+            if !page.next_page_token.is_empty() {
+                body["NextToken"] = page.next_page_token.into();
+            }
+            done(&body)
+        },
+    ))
 }
 
 fn destination(address: &str, suppression: &Suppression) -> Value {

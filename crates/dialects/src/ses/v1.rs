@@ -103,7 +103,8 @@ fn send(
     read: fn(&mut Fields) -> Result<Mail, Error>,
 ) -> Result<Call, Error> {
     let (form, key) = (Form::of(head)?, invocation_key(head));
-    let weigh = |body: &Bytes| Weight { bytes: body.len(), entries: memchr_iter(b'=', body).count() };
+    let weigh =
+        |body: &Bytes| Weight { bytes: body.len(), entries: memchr_iter(b'=', body).count() };
     let request = move |body: &Bytes| {
         let mut fields = Fields::of(&form, body)?;
         let mut mail = read(&mut fields)?;
@@ -119,7 +120,9 @@ fn send(
         }
     };
     Ok(Call::submit(weigh, request, move |batch| {
-        outcome::answer(batch, |sent| success(action, &format!("<MessageId>{}</MessageId>", sent.message_id)))
+        outcome::answer(batch, |sent| {
+            success(action, &format!("<MessageId>{}</MessageId>", sent.message_id))
+        })
     }))
 }
 

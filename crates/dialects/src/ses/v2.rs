@@ -89,7 +89,8 @@ fn account(Quota { per_day, per_second }: &Quota) -> Response<String> {
 }
 
 fn send(key: String) -> Call {
-    let request = move |body: &Bytes| mail(json::parse(body)?)?.into_request(key.clone()).map(single);
+    let request =
+        move |body: &Bytes| mail(json::parse(body)?)?.into_request(key.clone()).map(single);
     Call::submit(json::weigh, request, |batch| {
         outcome::answer(batch, |sent| success(&json!({ "MessageId": sent.message_id })))
     })
@@ -98,7 +99,8 @@ fn send(key: String) -> Call {
 fn mail(body: Field) -> Result<Mail, Error> {
     let mut email = body.object()?;
     email.ignore(&IGNORED);
-    let (mut content, mut to) = (email.take("Content").object()?, email.take("Destination").object()?);
+    let (mut content, mut to) =
+        (email.take("Content").object()?, email.take("Destination").object()?);
     content.refuse("Template", Error::template)?;
     let (simple, raw) = (content.take("Simple"), content.take("Raw"));
     let (mut parts, raw) = match (simple.is_set(), raw.is_set()) {

@@ -122,7 +122,8 @@ mod tests {
 
     fn text() -> impl Strategy<Value = String> {
         let long = "0123456789012345678901234567890123456789";
-        let pieces = vec!["a", " ", "\t", "\r\n", "=", "=3D", "é", "\r\n--b--", "-", ".", "word", long];
+        let pieces =
+            vec!["a", " ", "\t", "\r\n", "=", "=3D", "é", "\r\n--b--", "-", ".", "word", long];
         prop::collection::vec(prop::sample::select(pieces), 0..8).prop_map(|it| it.concat())
     }
 

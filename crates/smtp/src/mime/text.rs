@@ -1,7 +1,7 @@
 //! Replaces the text or the HTML of a message. All other bytes stay.
 
-use super::encoding::{Encoding, decode};
 use super::blanks::TextWithBlanks;
+use super::encoding::{Encoding, decode};
 use super::header::{self, Fields};
 use super::{DEPTH_LIMIT, Role, multipart};
 
@@ -92,7 +92,9 @@ fn find_text<'a>(
     }
     let kind = role.media_type(&fields);
     match (kind.main(), kind.sub(), kind.boundary()) {
-        ("text", sub, _) if subtypes.contains(&sub) && found.len() < MAX_PARTS => found.push(entity),
+        ("text", sub, _) if subtypes.contains(&sub) && found.len() < MAX_PARTS => {
+            found.push(entity)
+        }
         ("multipart", "signed" | "encrypted", _) => {}
         ("multipart", _, Some(boundary)) => {
             let before = found.len();

@@ -3,7 +3,10 @@
 use std::process::ExitCode;
 
 use api::json::to_json;
-use api::v1::{ApiKey, AwsCredentials, CreateKeyRequest, CreateKeyResponse, GetAwsCredentialsRequest, RevokeKeyRequest};
+use api::v1::{
+    ApiKey, AwsCredentials, CreateKeyRequest, CreateKeyResponse, GetAwsCredentialsRequest,
+    RevokeKeyRequest,
+};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use model::Scope;

@@ -3,7 +3,10 @@
 use access::keys::{ApiKeyError, KnownKey};
 use access::refusal::violations::status;
 use api::v1::identity_server::Identity;
-use api::v1::{AwsCredentials, Caller, GetAwsCredentialsRequest, LogInRequest, LogOutRequest, LogOutResponse, WhoAmIRequest};
+use api::v1::{
+    AwsCredentials, Caller, GetAwsCredentialsRequest, LogInRequest, LogOutRequest, LogOutResponse,
+    WhoAmIRequest,
+};
 use tonic::{Code, Request, Response, Status};
 
 use super::sessions::{Logouts, Session};

@@ -23,7 +23,8 @@ fn filled(pieces: Vec<Content>, link: Option<BlankLink>, value: &str) -> Option<
     });
     let mut job = job();
     job.values = vec![Bytes::copy_from_slice(value.as_bytes())];
-    job.recipient_header = "To: a@b.example\r\nList-Unsubscribe:\r\n <https://shop.example/bye?7>\r\n".into();
+    job.recipient_header =
+        "To: a@b.example\r\nList-Unsubscribe:\r\n <https://shop.example/bye?7>\r\n".into();
     let exempt_hosts = vec!["app.example".parse().unwrap()];
     let settings = TrackingSettings { exempt_hosts, ..TrackingSettings::default() };
     let new_rewriter = |link: &BlankLink| rewriter(&job, link, keys(), settings.clone());
@@ -50,9 +51,11 @@ fn a_value_is_escaped_only_where_its_blank_says_so() {
 
 #[test]
 fn a_link_is_signed_with_its_readers_own_target() {
-    let pieces = vec![Content::Text("https://shop.example/?a&amp;u=".into()), Content::EscapedValue(0)];
+    let pieces =
+        vec![Content::Text("https://shop.example/?a&amp;u=".into()), Content::EscapedValue(0)];
     let url = href(pieces, "Zoë&\"");
-    let link = Link::read(url.strip_prefix("https://t.example/t/token/").unwrap(), &keys()).unwrap();
+    let link =
+        Link::read(url.strip_prefix("https://t.example/t/token/").unwrap(), &keys()).unwrap();
     assert_eq!(link.target.unwrap(), "https://shop.example/?a&u=Zo%C3%AB&%22");
     assert!(link.mail.is_individual);
 }

@@ -41,8 +41,9 @@ impl Recipients {
         let columns = reader.headers()?.clone();
         let named = |name: &&str| columns.iter().position(|it| it.eq_ignore_ascii_case(name));
         let address_column = ADDRESS_COLUMNS.iter().find_map(named);
-        let address_column = address_column
-            .context("the first line must name the columns; call the one with the addresses \"email\"")?;
+        let address_column = address_column.context(
+            "the first line must name the columns; call the one with the addresses \"email\"",
+        )?;
         let used = used_columns(&columns, message)?;
         let rows = reader.into_records().collect::<Result<_, _>>()?;
         let mut recipients = Self { address_column, used, rows };
@@ -59,7 +60,9 @@ impl Recipients {
         std::iter::from_fn(move || {
             let first_line = line(rows.peek()?);
             let (mut call, mut bytes) = (Vec::new(), 0);
-            while let Some(row) = rows.next_if(|_| call.len() < CALL_RECIPIENTS && bytes < CALL_BYTES) {
+            while let Some(row) =
+                rows.next_if(|_| call.len() < CALL_RECIPIENTS && bytes < CALL_BYTES)
+            {
                 let one = self.personalization(row);
                 bytes += prost::Message::encoded_len(&one);
                 call.push(one);
@@ -141,7 +144,8 @@ mod tests {
     fn read(file: &str, text: &str) -> Result<Vec<(u64, Vec<Personalization>)>, String> {
         let parts = MessageParts { text: text.into(), ..MessageParts::default() };
         let message = SubmitRequest { content: Some(Content::Parts(parts)), ..Default::default() };
-        let read = Recipients::read(file.as_bytes(), &message).map_err(|error| error.to_string())?;
+        let read =
+            Recipients::read(file.as_bytes(), &message).map_err(|error| error.to_string())?;
         Ok(read.calls().collect())
     }
 
@@ -171,9 +175,15 @@ mod tests {
     fn a_mistake_is_found_before_anything_is_sent() {
         for (file, expected) in [
             ("a@b.example,Ann\n", "call the one with the addresses \"email\""),
-            ("email,Name\na@b.example,Ann\n", "no column for {{name}}; use one of: {{email}}, {{Name}}"),
+            (
+                "email,Name\na@b.example,Ann\n",
+                "no column for {{name}}; use one of: {{email}}, {{Name}}",
+            ),
             ("email,name\na@b.example,Ann\nb@b.example\n", "line: 3"),
-            ("email,name\na@b.example,Ann\na@b.example,Bob\n", "lines 2 and 3 have different values"),
+            (
+                "email,name\na@b.example,Ann\na@b.example,Bob\n",
+                "lines 2 and 3 have different values",
+            ),
             ("email,name\n", "has no recipients"),
         ] {
             let refused = read(file, "Hi {{name}}").unwrap_err();
