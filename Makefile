@@ -177,6 +177,10 @@ interop/webhooks: tools build ## Verify webhooks with the standard's Python and 
 	@deploy/tools.sh vendors
 	@tests/scripts/with-trial.sh .tools/vendors/bin/python tests/scripts/webhook-formats.py
 
+interop/vendors: tools build ## Send through the clients of Resend, Mailgun, SES and SendGrid for Python and Node (needs Node)
+	@deploy/tools.sh vendors
+	@tests/scripts/with-trial.sh .tools/vendors/bin/python tests/vendors/run.py
+
 interop/tracking: tools build ## Follow the tracked links of 210 odd mails in Chromium, and verify them with dkimpy
 	@deploy/tools.sh browser
 	@deploy/tools.sh dkimpy

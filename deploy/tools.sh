@@ -126,7 +126,7 @@ clients() {
 
 vendors() {
     has npm || fail "install Node: it is needed to run the vendors' clients"
-    python_environment vendors boto3==1.45.8 sendgrid==6.12.5 resend==2.60.0 Django==5.2.20 'django-anymail[amazon-ses,resend,sendgrid]==15.3' django-ses==4.11.1 dkimpy==1.1.8
+    python_environment vendors boto3==1.45.8 sendgrid==6.12.5 resend==2.60.0 Django==5.2.20 'django-anymail[amazon-ses,resend,sendgrid]==15.3' django-ses==4.11.1
     [ -d .tools/vendors/node_modules/resend ] || npm install --silent --prefix .tools/vendors \
         @aws-sdk/client-sesv2@3.1193.0 @aws-sdk/client-ses@3.1179.0 nodemailer@11.2.1 @sendgrid/mail@8.1.6 mailgun.js@14.0.1 form-data@4 resend@6.45.0
 }

@@ -96,7 +96,7 @@ async fn by_smtp(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// What a reader sees of each message that the simulator has received.
-fn received(inbox: &Path) -> anyhow::Result<Vec<String>> {
+pub(super) fn received(inbox: &Path) -> anyhow::Result<Vec<String>> {
     let mut messages = Vec::new();
     for file in std::fs::read_dir(inbox)? {
         let path = file?.path();
@@ -112,7 +112,7 @@ fn received(inbox: &Path) -> anyhow::Result<Vec<String>> {
     Ok(messages)
 }
 
-fn counted<T: Ord>(items: impl IntoIterator<Item = T>) -> BTreeMap<T, usize> {
+pub(super) fn counted<T: Ord>(items: impl IntoIterator<Item = T>) -> BTreeMap<T, usize> {
     let mut counts = BTreeMap::new();
     for item in items {
         *counts.entry(item).or_default() += 1;

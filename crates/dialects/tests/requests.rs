@@ -1,0 +1,370 @@
+//! Requests in the vendors' shapes, and what our API gets and they get back.
+#![cfg(test)]
+
+use api::v1::submit_request::Content;
+use api::v1::submit_result::Outcome;
+use api::v1::{
+    Attachment, Event, EventKind, HeaderField, ListEventsRequest, ListEventsResponse, MessageParts,
+    SubmitBatchRequest, SubmitBatchResponse, SubmitError, SubmitRequest, SubmitResponse,
+    SubmitResult, SubmittedRecipient,
+};
+use bytes::Bytes;
+use dialects::ses::Signature;
+use dialects::{Answer, Call, Dialect, Error};
+use http::request::Parts;
+use http::{Request, Response, StatusCode};
+use model::Timestamp;
+use prost::Message;
+use serde_json::{Value, json};
+
+const RESEND: &str = "POST /emails";
+const MAILGUN: &str = "POST /v3/shop.example/messages";
+const SENDGRID: &str = "POST /v3/mail/send";
+const SES_V1: &str = "POST /";
+const SES_V2: &str = "POST /v2/email/outbound-emails";
+const MULTIPART: [(&str, &str); 1] = [("content-type", "multipart/form-data; boundary=\"b\"")];
+
+type Headers<'a> = &'a [(&'a str, &'a str)];
+
+fn head(route: &str, headers: Headers<'_>) -> Parts {
+    let (method, uri) = route.split_once(' ').unwrap();
+    let start = Request::builder().method(method).uri(uri);
+    let request =
+        headers.iter().fold(start, |request, (name, value)| request.header(*name, *value));
+    request.body(()).unwrap().into_parts().0
+}
+
+fn dialect(head: &Parts) -> Dialect {
+    Dialect::of(&head.method, &head.uri, &head.headers).unwrap()
+}
+
+fn call(head: &Parts, body: &str) -> Result<Call, Error> {
+    dialect(head).translate(head, &Bytes::from(body.to_owned()), 1 << 20, Timestamp::UNIX_EPOCH)
+}
+
+fn request<Q: Message + Default>(head: &Parts, body: &str) -> Result<Q, Error> {
+    let mut wire = Vec::new();
+    call(head, body)?.request(&body.to_owned().into(), &mut wire)?;
+    Ok(Q::decode(&wire[..]).unwrap())
+}
+
+fn sent(route: &str, headers: Headers<'_>, body: impl ToString) -> Vec<SubmitRequest> {
+    request::<SubmitBatchRequest>(&head(route, headers), &body.to_string()).unwrap().messages
+}
+
+fn refused(route: &str, headers: Headers<'_>, body: impl ToString) -> Response<String> {
+    let head = head(route, headers);
+    let error = request::<SubmitBatchRequest>(&head, &body.to_string()).unwrap_err();
+    dialect(&head).refuse(&head.uri, &error)
+}
+
+fn parts(request: &SubmitRequest) -> &MessageParts {
+    match &request.content {
+        Some(Content::Parts(parts)) => parts,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn multipart(fields: &[(&str, &str)]) -> String {
+    let part = |(name, value): &(&str, &str)| {
+        format!("--b\r\nContent-Disposition: form-data; name={name}\r\n\r\n{value}\r\n")
+    };
+    fields.iter().map(part).chain(["--b--\r\n".to_owned()]).collect()
+}
+
+fn receipt() -> SubmitRequest {
+    SubmitRequest {
+        content: Some(Content::Parts(MessageParts {
+            from: "\"Shop\" <a@shop.example>".into(),
+            to: vec!["\"Lee, Ann\" <ann@x.example>".into(), "bob@x.example".into()],
+            bcc: vec!["eve@x.example".into()],
+            reply_to: vec!["help@shop.example".into()],
+            subject: "Grüße".into(),
+            html: "<p>Hi</p>".into(),
+            headers: vec![HeaderField { name: "X-A".into(), value: "b".into() }],
+            attachments: vec![Attachment {
+                filename: "ü.txt".into(),
+                content: "abc".into(),
+                ..Attachment::default()
+            }],
+            ..MessageParts::default()
+        })),
+        tags: [("order".into(), "17".into())].into(),
+        ..SubmitRequest::default()
+    }
+}
+
+#[test]
+fn every_dialect_gives_the_same_request() {
+    let (from, ann) = ("\"Shop\" <a@shop.example>", "\"Lee, Ann\" <ann@x.example>");
+    let resend = json!({
+        "from": from, "to": [ann, "bob@x.example"], "cc": null, "bcc": "eve@x.example", "subject": "Grüße",
+        "html": "<p>Hi</p>", "headers": { "X-A": "b", "Reply-To": "help@shop.example" }, "topic_id": "",
+        "attachments": [{ "filename": "ü.txt", "content": [97, 98, 99] }], "tags": [{ "name": "order", "value": "17" }],
+    });
+    let sendgrid = json!({
+        "from": { "name": "Shop", "email": "a@shop.example" }, "reply_to": { "email": "help@shop.example" },
+        "personalizations": [{
+            "to": [{ "name": "Lee, Ann", "email": "ann@x.example" }, { "email": "bob@x.example" }],
+            "bcc": [{ "email": "eve@x.example" }], "subject": "Grüße", "custom_args": { "order": 17 },
+        }],
+        "content": [{ "type": "text/html", "value": "<p>Hi</p>" }], "headers": { "X-A": "b" },
+        "attachments": [{ "filename": "ü.txt", "content": "YW\nJj" }], "mail_settings": { "footer": { "enable": false } },
+    });
+    let ses = json!({
+        "FromEmailAddress": from, "ReplyToAddresses": ["help@shop.example"], "EmailTags": [{ "Name": "order", "Value": "17" }],
+        "Destination": { "ToAddresses": [ann, "bob@x.example"], "CcAddresses": [], "BccAddresses": ["eve@x.example"] },
+        "Content": { "Simple": {
+            "Subject": { "Data": "Grüße", "Charset": "UTF-8" }, "Body": { "Html": { "Data": "<p>Hi</p>" } },
+            "Headers": [{ "Name": "X-A", "Value": "b" }], "Attachments": [{ "FileName": "ü.txt", "RawContent": "YWJj" }],
+        } },
+    });
+    let mailgun = multipart(&[
+        ("from", from),
+        ("\"to[0]\"", &format!("{ann}, bob@x.example")),
+        ("cc", ""),
+        ("bcc", "eve@x.example"),
+        ("subject", "Grüße"),
+        ("html", "<p>Hi</p>"),
+        ("\"h:X-A\"", "b"),
+        ("\"h:Reply-To\"", "help@shop.example"),
+        ("attachment; filename=u.txt; filename*=utf-8''%C3%BC.txt", "abc"),
+    ]);
+    assert_eq!(sent(RESEND, &[], resend), [receipt()]);
+    assert_eq!(sent(SENDGRID, &[], sendgrid), [receipt()]);
+    assert_eq!(sent(SES_V2, &[], ses), [receipt()]);
+    assert_eq!(sent(&format!("{MAILGUN}?v:order=17"), &MULTIPART, mailgun), [receipt()]);
+}
+
+#[test]
+fn the_lists_of_ses_keep_their_order() {
+    let to = (1..=11)
+        .map(|number| format!("&Destination.ToAddresses.member.{number}=r{number}%40x.example"));
+    let form =
+        format!("Version=1&Action=SendEmail&Destination.CcAddresses={}", String::from_iter(to));
+    let expected = Vec::from_iter((1..=11).map(|number| format!("r{number}@x.example")));
+    assert_eq!(parts(&sent(SES_V1, &[], form)[0]).to, expected);
+}
+
+#[test]
+fn a_field_that_would_change_the_mail_is_refused_by_name() {
+    let to = r#""personalizations": [{"to": [{"email": "a@x.example"}]}]"#;
+    for (route, body, field) in [
+        (RESEND, r#"{"template": {"id": "a"}}"#, "template"),
+        (RESEND, r#"{"topic_id": "a"}"#, "topic_id"),
+        (RESEND, r#"{"scheduled_at": "in 1 min"}"#, "scheduled_at"),
+        (RESEND, r#"{"attachments": [{"path": "https://x.example"}]}"#, "attachments[0].path"),
+        (RESEND, r#"{"to": "a@x.example", "bcc": ["bob"]}"#, "bcc[0]"),
+        (MAILGUN, "t:text=yes", "t:text"),
+        (MAILGUN, "amp-html=a", "amp-html"),
+        (MAILGUN, "o:require-tls=True", "o:require-tls"),
+        (MAILGUN, "o:testmode=perhaps", "o:testmode"),
+        (MAILGUN, "to=bob,a@x.example", "to"),
+        (MAILGUN, "text=a&text=b", "text"),
+        (MAILGUN, "html=%25unsubscribe_url%25", "%unsubscribe_url%"),
+        (SENDGRID, &format!(r#"{{{to}, "asm": {{"group_id": 1}}}}"#), "asm"),
+        (SENDGRID, r#"{"template_id": "d-1"}"#, "template_id"),
+        (SENDGRID, r#"{"mail_settings": {"footer": {"enable": true}}}"#, "mail_settings.footer"),
+        (SES_V2, r#"{"Content": {"Template": {"TemplateName": "a"}}}"#, "Content.Template"),
+        (SES_V2, r#"{"Content": {"Raw": {"Data": "YQ"}}, "TenantName": "a"}"#, "TenantName"),
+        (SES_V1, "Action=SendEmail&Template=a", "Template"),
+    ] {
+        let answer = refused(route, &[], body);
+        let start = match route {
+            SES_V1 => format!("<Code>MessageRejected</Code><Message>{field}: "),
+            _ => format!("\"message\":\"{field}: "),
+        };
+        assert!(answer.status().is_client_error() && answer.body().contains(&start), "{answer:?}");
+    }
+}
+
+#[test]
+fn a_form_that_is_cut_off_sends_nothing() {
+    let form = multipart(&[("to", "a@x.example"), ("\"o:testmode\"", "yes")]);
+    for length in 1..form.len() - "\r\n".len() {
+        assert!(refused(MAILGUN, &MULTIPART, &form[..length]).body().contains("not complete"));
+    }
+}
+
+#[test]
+fn test_modes_are_dry_runs() {
+    let sandbox = json!({
+        "personalizations": [{ "to": [{ "email": "a@x.example" }] }], "mail_settings": { "sandbox_mode": { "enable": true } },
+    });
+    assert!(sent(SENDGRID, &[], sandbox)[0].dry_run);
+    assert!(sent(MAILGUN, &[], "o:testmode=Yes")[0].dry_run);
+    let mime = "message=A: b\r\nX-Mailgun-Drop-Message:\r\n yes\r\nC: d\r\n\r\nX-Mailgun-Tag: text";
+    let [message] = &sent(&format!("{MAILGUN}.mime"), &[], mime)[..] else { panic!() };
+    assert!(message.dry_run && message.tags.is_empty());
+    assert_eq!(
+        message.content,
+        Some(Content::Raw("A: b\r\nC: d\r\n\r\nX-Mailgun-Tag: text".into()))
+    );
+}
+
+#[test]
+fn a_file_as_a_list_of_numbers_counts_as_one_value() {
+    let body = json!({ "attachments": [{ "content": vec![255; 300_000] }] }).to_string();
+    let weight = call(&head(RESEND, &[]), "").unwrap().weigh(&body.clone().into());
+    assert!(weight.entries < 10, "{weight:?}");
+    assert_eq!(parts(&sent(RESEND, &[], body)[0]).attachments[0].content, vec![255; 300_000]);
+    assert!(refused(RESEND, &[], r#"{"to": [256, 256]}"#).body().contains("bytes of a file"));
+}
+
+#[test]
+fn a_batch_of_ghost_has_values_and_a_key() {
+    let batch = |fields: &str| {
+        let form = format!(
+            r#"to=Ann <Ann@x.example>&to=bob@x.example&o:tag=ghost-email&v:plan=%25recipient.v:plan%25&{fields}
+                &h:List-Unsubscribe=<%25recipient.link%25>, <%25tag_unsubscribe_email%25>
+                &recipient-variables={{"ann@x.example": {{"link": "https://a", "v:plan": 1}}, "bob@x.example": {{"v:plan": ""}}}}"#
+        );
+        sent(MAILGUN, &[], form.replace("\n                ", "")).remove(0)
+    };
+    let message = batch("v:email-id=1");
+    let [ann, bob] = &message.personalizations[..] else { panic!() };
+    assert_eq!((&*ann.to, &*ann.values["%recipient.link%"]), ("Ann <Ann@x.example>", "https://a"));
+    assert_eq!((&*ann.tags["plan"], bob.tags.len(), message.tags.len()), ("1", 0, 2));
+    assert_eq!(message.unescaped_placeholders, ["%recipient.link%", "%recipient.v:plan%"]);
+    assert_eq!(
+        (parts(&message).to.len(), &*parts(&message).headers[0].value),
+        (0, "<%recipient.link%>")
+    );
+    assert_eq!(message.idempotency_key, batch("v:email-id=1&subject=a").idempotency_key);
+    for other in ["v:email-id=2", "v:email-id=1&to=eve@x.example"] {
+        assert_ne!(message.idempotency_key, batch(other).idempotency_key);
+    }
+    assert_eq!(batch("").idempotency_key, "");
+    assert_eq!(sent(MAILGUN, &[], "v:email-id=1&to=a@x.example")[0].idempotency_key, "");
+}
+
+#[test]
+fn personalizations_share_a_message_where_they_can() {
+    let to = |name: &str| json!([{ "email": format!("{name}@x.example") }]);
+    let values = json!({ "-a-": "-b-", "-b-": "<" });
+    let mail = json!({ "content": [{ "type": "text/html", "value": "-a- -b-" }], "personalizations": [
+            { "to": to("ann"), "substitutions": values }, { "to": to("bob") }, { "to": to("ann") },
+            { "to": to("eve"), "send_at": 5 }, { "to": to("zoe"), "cc": to("joe"), "substitutions": values },
+        ] });
+    let messages = sent(SENDGRID, &[], mail);
+    let shape = messages.iter().map(|it| (it.personalizations.len(), parts(it).html.as_str()));
+    assert_eq!(
+        Vec::from_iter(shape),
+        [(2, "-a- -b-"), (1, "-a- -b-"), (1, "-a- -b-"), (0, "-b- <")]
+    );
+    assert_eq!(messages[0].default_values["-a-"], "-a-");
+}
+
+#[test]
+fn a_small_request_cannot_become_a_huge_one() {
+    let to = json!([{ "email": "a@x.example" }]);
+    let content = json!([{ "type": "text/plain", "value": "a".repeat(20_000) }]);
+    let values = json!([{ "to": to, "substitutions": { "a": "b".repeat(20_000) } }]);
+    for personalizations in [values, json!(vec![json!({ "to": to, "cc": to }); 400])] {
+        let answer = refused(
+            SENDGRID,
+            &[],
+            json!({ "content": content, "personalizations": personalizations }),
+        );
+        assert_eq!(answer.status(), StatusCode::PAYLOAD_TOO_LARGE);
+    }
+}
+
+#[test]
+fn only_a_suppressed_recipient_is_a_success() {
+    let answer = |reason: &str, code| {
+        let error = Some(SubmitError { reason: reason.into(), code, ..SubmitError::default() });
+        let recipients = vec![
+            SubmittedRecipient::default(),
+            SubmittedRecipient { error, ..SubmittedRecipient::default() },
+        ];
+        let outcome =
+            Some(Outcome::Accepted(SubmitResponse { recipients, ..SubmitResponse::default() }));
+        let batch = SubmitBatchResponse { results: vec![SubmitResult { outcome }] };
+        call(&head(MAILGUN, &[]), "").unwrap().answer(batch.encode_to_vec().into())
+    };
+    assert!(answer("SUPPRESSED", 9).is_ok());
+    let error = answer("QUEUE_UNAVAILABLE", 14).unwrap_err();
+    assert_eq!(error.status, StatusCode::SERVICE_UNAVAILABLE);
+    assert!(error.message.starts_with("1 of 2 recipients were refused"), "{error:?}");
+}
+
+#[test]
+fn a_list_of_events_ends_with_an_empty_page_and_no_sooner() {
+    let host = [("host", "mail.example"), ("x-forwarded-proto", "https")];
+    let first = head(
+        "GET /v3/d/events?event=delivered+OR+opened&tags=a+AND+b&begin=1.5&ascending=yes",
+        &host,
+    );
+    let page = |head: &Parts, kind: EventKind, token: &str| {
+        let occurred_at = Some(prost_types::Timestamp { seconds: 7, nanos: 0 });
+        let event = Event {
+            kind: kind.into(),
+            job_id: "1".into(),
+            recipient: "a@x.example".into(),
+            occurred_at,
+            ..Event::default()
+        };
+        let found = ListEventsResponse {
+            events: vec![event],
+            next_page_token: token.into(),
+            coverage: None,
+        };
+        call(head, "").unwrap().answer(found.encode_to_vec().into()).unwrap()
+    };
+    let asked: ListEventsRequest = request(&first, "").unwrap();
+    assert_eq!(
+        (asked.kinds.len(), asked.tags.len(), asked.since.unwrap().nanos),
+        (2, 2, 500_000_000)
+    );
+    let Answer::ReadOn(second) = page(&first, EventKind::Cancelled, "t") else { panic!() };
+    let second = head(&format!("GET {second}"), &host);
+    assert_eq!(
+        request(&second, ""),
+        Ok(ListEventsRequest { page_token: "t".into(), ..asked.clone() })
+    );
+    let Answer::Done(last) = page(&second, EventKind::Delivered, "") else { panic!() };
+    let last: Value = serde_json::from_str(last.body()).unwrap();
+    assert_eq!(last["items"][0]["event"], "delivered");
+    let next =
+        last["paging"]["next"].as_str().unwrap().strip_prefix("https://mail.example").unwrap();
+    let since = Some(prost_types::Timestamp { seconds: 7, nanos: 1000 });
+    assert_eq!(
+        request(&head(&format!("GET {next}"), &host), ""),
+        Ok(ListEventsRequest { since, ..asked })
+    );
+}
+
+/// The signature is botocore's.
+#[test]
+fn a_signature_covers_the_whole_request_for_five_minutes() {
+    const REQUEST: &str = "PUT http://mail.example:50051/v2/email/suppression/addresses/a%2Bb%40x.example?Reason=B&NextToken=a%20b%2F\n\
+            application/json;  x=y\n20261224T180000Z\n{\"a\":1}\nsecret\n2026-12-24T18:04:59Z";
+    const SIGNED: &str = "AWS4-HMAC-SHA256 Credential=ID/20261224/eu-west-1/ses/aws4_request, SignedHeaders=content-type;host;x-amz-date, \
+            Signature=640cff286e9c04227998b34b25fa437485a664a9f54d671103122c59c421d3c6";
+    let verify = |request: &str| {
+        let [route, kind, date, body, secret, now] = Vec::from_iter(request.lines())[..] else {
+            panic!()
+        };
+        let head =
+            head(route, &[("content-type", kind), ("x-amz-date", date), ("authorization", SIGNED)]);
+        let mut signature = Signature::of(&head, now.parse().unwrap())?;
+        signature.cover(body.as_bytes());
+        signature.verify(secret)
+    };
+    assert_eq!(verify(REQUEST), Ok(()));
+    for (old, new) in [
+        ("PUT", "GET"),
+        ("50051", "50052"),
+        ("%2Bb", "%2Bc"),
+        ("=B", "=C"),
+        ("x=y", "x=z"),
+        ("0000Z", "0001Z"),
+        (":1}", ":2}"),
+        ("secret", "other"),
+        ("18:04:59", "18:05:01"),
+        ("18:04:59", "17:54:59"),
+    ] {
+        assert!(verify(&REQUEST.replace(old, new)).is_err(), "{new}");
+    }
+}
