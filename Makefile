@@ -181,6 +181,10 @@ interop/vendors: tools build ## Send through the clients of Resend, Mailgun, SES
 	@deploy/tools.sh vendors
 	@tests/scripts/with-trial.sh .tools/vendors/bin/python tests/vendors/run.py
 
+interop/ghost: tools build ## Have a real Ghost send a newsletter to 1,000 members, and compare its counts (needs micromamba, g++)
+	@deploy/tools.sh ghost
+	@tests/scripts/with-trial.sh python3 tests/vendors/ghost.py
+
 interop/tracking: tools build ## Follow the tracked links of 210 odd mails in Chromium, and verify them with dkimpy
 	@deploy/tools.sh browser
 	@deploy/tools.sh dkimpy

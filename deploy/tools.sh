@@ -14,6 +14,7 @@
 #   dkimpy         dkimpy, for `make interop WHAT=tracking`
 #   dnssec         unbound and ldnsutils, for the tests of DANE and MTA-STS
 #   fuzz           cargo-fuzz
+#   ghost          Ghost, with the Node that it needs
 #   image          buildah
 #   observe        Prometheus
 #   rbldnsd        a server for DNS blocklists, for the tests
@@ -27,6 +28,7 @@ cd "$(dirname "$0")/.."
 NATS_VERSION=2.15.1
 COLLECTOR_VERSION=v0.165.0
 DJANGO_VERSION=5.2
+GHOST_VERSION=6.65.0
 NODEMAILER_VERSION=7
 SCHEMATHESIS_VERSION=4.32.5
 tools=.tools/bin
@@ -131,6 +133,24 @@ vendors() {
         @aws-sdk/client-sesv2@3.1193.0 @aws-sdk/client-ses@3.1179.0 nodemailer@11.2.1 @sendgrid/mail@8.1.6 mailgun.js@14.0.1 form-data@4 resend@6.45.0
 }
 
+ghost() {
+    local ghost=$PWD/.tools/ghost
+    if [ -e "$ghost/installed" ]; then return; fi
+    has micromamba || fail "install micromamba: it downloads Node 22 from conda-forge"
+    echo "installing Ghost from npm into .tools/ghost" >&2
+    rm -rf "$ghost"
+    micromamba create --yes --quiet --prefix "$ghost/node" --channel conda-forge nodejs=22 >&2
+    export PATH="$ghost/node/bin:$PATH"
+    npm install --silent --global --prefix "$ghost/node" pnpm@12.4.2
+    cd "$ghost"
+    tar xzf "$(npm pack --silent "ghost@$GHOST_VERSION")"
+    cd package
+    pnpm install --silent --prod --ignore-scripts
+    cd -P node_modules/better-sqlite3
+    CFLAGS=-O0 CXXFLAGS=-O0 node "$ghost/node/lib/node_modules/npm/node_modules/node-gyp/bin/node-gyp.js" rebuild --silent --nodedir="$ghost/node" >/dev/null
+    touch "$ghost/installed"
+}
+
 webhooks() {
     local libraries=.tools/webhooks
     has npm || fail "install Node: it is needed to run a receiver of webhooks"
@@ -198,7 +218,7 @@ bench)
     [ -x /usr/sbin/smtp-source ] || from_debian postfix
     [ -x /usr/sbin/opendkim ] || from_debian opendkim
     ;;
-browser | clients | cluster | collector | fuzz | vendors | webhooks) "$1" ;;
+browser | clients | cluster | collector | fuzz | ghost | vendors | webhooks) "$1" ;;
 dkimpy) python_environment dkimpy dkimpy==1.1.8 ;;
 dnssec)
     [ -x /usr/sbin/unbound ] || from_debian unbound

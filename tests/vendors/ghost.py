@@ -1,0 +1,131 @@
+"""Has a real Ghost send a newsletter, and compares its counts with the simulator's. Run it with `make interop WHAT=ghost`.
+
+The answer to Ghost's first batch is dropped, so Ghost repeats it. MEMBERS changes the number of members.
+"""
+
+import html
+import http.cookiejar
+import json
+import os
+import re
+import shutil
+import socket
+import subprocess
+import time
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+import trial
+
+GHOST, CONTENT = Path(".tools/ghost").resolve(), Path(os.environ["TRIAL"]) / "ghost"
+MEMBERS = int(os.environ.get("MEMBERS", 1000))
+OWNER = {"name": "Owner", "email": "owner@shop.example", "password": "Yq7-not-guessed-4Zk", "blogTitle": "Blog"}
+BROWSER = "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0"
+# Ghost reads events every five minutes. This makes it do so every ten seconds.
+HURRIED = """
+require("./index.js");
+setInterval(() => {
+  const { StartEmailAnalyticsJobEvent } = require("./core/server/services/email-analytics/events/start-email-analytics-job-event");
+  require("@tryghost/domain-events").dispatch(StartEmailAnalyticsJobEvent.create());
+}, 10_000);
+"""
+
+with socket.create_server(("127.0.0.1", 0)) as free:
+    PORT = free.getsockname()[1]
+URL = f"http://127.0.0.1:{PORT}"
+session = urllib.request.build_opener(urllib.request.HTTPCookieProcessor(http.cookiejar.CookieJar()))
+
+
+def admin(route, body=None):
+    method, path = route.split()
+    headers = {"Content-Type": "application/json", "Origin": URL}
+    request = urllib.request.Request(f"{URL}/ghost/api/admin{path}", body and json.dumps(body).encode(), headers, method=method)
+    try:
+        with session.open(request) as answer:
+            return json.load(answer) if "json" in answer.headers.get("Content-Type", "") else {}
+    except urllib.error.HTTPError as error:
+        raise OSError(f"{route}: {error.read()[:500]}") from None
+
+
+def start(mailgun_url):
+    shutil.copytree(GHOST / "package/content", CONTENT)
+    settings = {
+        "NODE_ENV": "production", "url": URL, "server__port": PORT, "paths__contentPath": CONTENT,
+        "database__client": "sqlite3", "database__connection__filename": CONTENT / "data/ghost.db",
+        "security__staffDeviceVerification": "false", "privacy__useGravatar": "false", "updateCheck__enabled": "false",
+        "mail__transport": "stub", "mail__from": "news@shop.example",
+        "bulkEmail__mailgun__baseUrl": mailgun_url, "bulkEmail__mailgun__apiKey": trial.KEY, "bulkEmail__mailgun__domain": "shop.example",
+    }
+    environment = os.environ | {name: str(value) for name, value in settings.items()}
+    log = (CONTENT / "output").open("w")
+    return subprocess.Popen([GHOST / "node/bin/node", "-e", HURRIED], cwd=GHOST / "package", env=environment, stdout=log, stderr=log)
+
+
+def is_up():
+    try:
+        return admin("GET /authentication/setup/")
+    except OSError:
+        return None
+
+
+def address(number):
+    kind = {0: "bounce", 1: "latebounce", 2: "complaint"}.get(number % 100, "reader")
+    return f"{kind}+{number}@gmail.example"
+
+
+def publish():
+    admin("POST /authentication/setup/", {"setup": [OWNER]})
+    admin("POST /session/", {"username": OWNER["email"], "password": OWNER["password"]})
+    for number in range(MEMBERS):
+        admin("POST /members/", {"members": [{"email": address(number), "name": f"Änn <{number}>"}]})
+    newsletter = admin("GET /newsletters/")["newsletters"][0]["slug"]
+    post = admin("POST /posts/?source=html", {"posts": [{"title": "Grüße", "html": "<p>The news.</p>"}]})["posts"][0]
+    change = {"posts": [{"status": "published", "updated_at": post["updated_at"]}]}
+    return admin(f"PUT /posts/{post['id']}/?newsletter={newsletter}", change)["posts"][0]["email"]["id"]
+
+
+def check(email_id, proxy):
+    def email():
+        return admin(f"GET /emails/{email_id}/")["emails"][0]
+
+    trial.eventually("Ghost has sent", lambda: email()["status"] in ("submitted", "failed"), 300)
+    assert (email()["status"], proxy.dropping) == ("submitted", 0), email()["error"]
+    everybody = [address(number) for number in range(MEMBERS)]
+    trial.eventually("the deliveries", lambda: len(trial.ledger()) >= MEMBERS, 600)
+    dead = [entry for entry in trial.ledger() if entry["outcome"] == "rejected"]
+    copies = trial.copies("Grüße", MEMBERS - len(dead))
+    uuids = {member["email"]: member["uuid"] for page in range(MEMBERS // 100 + 1)
+             for member in admin(f"GET /members/?limit=100&page={page + 1}")["members"]}
+    for recipient, mail in copies.items():
+        link = re.fullmatch(r"<(http[^>]*)>", mail["List-Unsubscribe"].strip())
+        assert mail["To"] == recipient and link and f"uuid={uuids[recipient]}" in link[1], mail["List-Unsubscribe"]
+        assert set(re.findall(r"unsubscribe/\?uuid=([-0-9a-f]+)", mail.get_body(["html"]).get_content())) == {uuids[recipient]}
+    time.sleep(15)  # An open right after the delivery counts as a scanner's.
+    readers = [recipient for recipient in copies if recipient.startswith("reader")][::4]
+    for recipient in readers:
+        pixel = re.findall(r'<img[^>]* src="(http://localhost:[^"]*)"', copies[recipient].get_body(["html"]).get_content())[-1]
+        urllib.request.urlopen(urllib.request.Request(html.unescape(pixel), headers={"User-Agent": BROWSER})).close()
+    late = sum(one.startswith("latebounce") for one in everybody)
+    expected = {"email_count": MEMBERS, "delivered_count": len(copies), "failed_count": len(dead) + late, "opened_count": len(readers)}
+    try:
+        trial.eventually("Ghost's counts", lambda: expected.items() <= email().items(), 240)
+    finally:
+        print("expected:", expected, "\nGhost:   ", {name: email()[name] for name in expected})
+    trial.eventually("Ghost removes the complaints", lambda: all(one["reason"] != "complaint" for one in trial.call("GET /v1/suppressions")["suppressions"]))
+    trial.copies("Grüße", len(copies))
+
+
+trial.call("PATCH /v1/tenants/default", {"tracking": {"mode": "individual"}})
+with trial.Proxy(dropping=1) as lossy:
+    ghost = start(lossy.url)
+    try:
+        trial.eventually("Ghost starts", lambda: ghost.poll() is not None or is_up(), 300)
+        check(publish(), lossy)
+    except BaseException:
+        for file in [CONTENT / "output", *CONTENT.glob("logs/*.error.log")]:
+            print(file.read_text()[-3000:])
+        raise
+    finally:
+        ghost.kill()
+print("ok: Ghost")
