@@ -153,7 +153,7 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         from: summary.from.unwrap_or(wire.sender),
         header_message_id: (summary.header_message_id)
             .unwrap_or_else(|| message_id.in_header(&from_domain)),
-        size: wire.body_size,
+        size: summary.size.unwrap_or(wire.body_size),
         api_key: summary.api_key,
         original_recipient: summary.original_recipient,
     };
@@ -205,6 +205,7 @@ fn summary_to_wire(job: &Job) -> internal::JobSummary {
         header_message_id: unless(&summary.header_message_id, own_id),
         api_key: summary.api_key.clone(),
         original_recipient: summary.original_recipient.clone(),
+        size: Some(summary.size).filter(|size| *size != job.body_size),
     }
 }
 
@@ -273,7 +274,7 @@ mod tests {
                 subject: "hi".into(),
                 from: "orders@shop.example".into(),
                 header_message_id: "<1@shop.example>".into(),
-                size: body.len() as u64,
+                size: 7000,
                 api_key: "shop".into(),
                 original_recipient: "ann@Example.com".into(),
             }),
@@ -282,7 +283,7 @@ mod tests {
             tls_optional: true,
             wants_bounce_mail: true,
             traceparent: String::new(),
-            checksum: Job::checksum_of(b"", &[], &body),
+            checksum: Job::checksum_of(b"", &[], Job::hash_of_body(&body)),
             recipient_header: Bytes::new(),
             body_size: body.len() as u64,
             is_tracked: true,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::{
     Address, Domain, JobId, MessageId, MessageSummary, Packing, PoolName, RecipientKey, Tenant,
@@ -145,7 +145,7 @@ pub struct Job {
     pub wants_bounce_mail: bool,
     /// W3C trace context of the submission; may be empty.
     pub traceparent: String,
-    /// XXH3-128 over `recipient_header`, `values` and the body, in this order; big endian.
+    /// XXH3-128 over `recipient_header`, `values` and the hash of the body, in this order; big endian.
     pub checksum: [u8; 16],
     /// Header fields of this copy alone, which precede the body's own; CRLF lines, may be empty.
     pub recipient_header: Bytes,
@@ -179,16 +179,21 @@ impl Job {
         self.is_tracked || !self.values.is_empty()
     }
 
+    /// The part of the checksum that all jobs of a message share.
+    pub fn hash_of_body(body: &[u8]) -> u128 {
+        xxh3_128(body)
+    }
+
     /// The checksum of a copy, over its own header fields and values, and the body. It detects damage by disks or
     /// programs, but not an attacker who can write to the queue.
-    pub fn checksum_of(recipient_header: &[u8], values: &[Bytes], body: &[u8]) -> [u8; 16] {
+    pub fn checksum_of(recipient_header: &[u8], values: &[Bytes], body_hash: u128) -> [u8; 16] {
         let mut hash = Xxh3::new();
         hash.update(recipient_header);
         for value in values {
             hash.update(&(value.len() as u64).to_be_bytes());
             hash.update(value);
         }
-        hash.update(body);
+        hash.update(&body_hash.to_be_bytes());
         hash.digest128().to_be_bytes()
     }
 }

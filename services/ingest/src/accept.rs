@@ -52,6 +52,8 @@ use crate::metrics::Submission;
 /// A request of this many bytes or more is checked and built on a blocking thread, so that it does
 /// not delay other calls.
 const LARGE_REQUEST: usize = 64 << 10;
+/// So is a request with more personalizations than this, because the copy for each is built.
+const FEW_COPIES: usize = 4;
 /// The maximum number of concurrent publishes for one message.
 pub(crate) const MAX_IN_FLIGHT: usize = 64;
 /// How long an answer waits for space in the event buffer. This is longer than a disk stall, and
@@ -115,7 +117,7 @@ impl Acceptor {
             }
             Origin::BounceMail => (None, self.charge_bounce_mail(&draft).await?),
         };
-        let submitted = draft.content.clone();
+        let submitted = draft.submitted();
         draft.sends_bounce_mail = self.sends_bounce_mail(&draft, &origin);
         self.complete_summary(&mut draft, key);
         let untracked = self.track(&mut draft, &origin).await;
@@ -235,7 +237,7 @@ impl Acceptor {
         request: SubmitRequest,
         work: impl FnOnce(SubmitRequest) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        match request.encoded_len() >= LARGE_REQUEST {
+        match request.encoded_len() >= LARGE_REQUEST || request.personalizations.len() > FEW_COPIES {
             true => self.memory.compute(tenant, move || work(request)).await?,
             false => work(request),
         }

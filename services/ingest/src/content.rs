@@ -4,10 +4,12 @@ pub(crate) mod bulk;
 pub(crate) mod compose;
 pub(crate) mod envelope;
 pub(crate) mod options;
+pub(crate) mod placeholders;
 pub(crate) mod raw;
 pub(crate) mod received;
 pub(crate) mod summary;
 pub(crate) mod tags;
+pub(crate) mod template;
 pub(crate) mod tls_required;
 
 use model::Address;

@@ -360,7 +360,7 @@ fn unpacked(job: &Job, bytes: &Bytes) -> Option<Bytes> {
 
 /// Whether the content matches the checksum that ingest stored.
 fn matches_checksum(job: &Job, body: &Bytes) -> bool {
-    Job::checksum_of(&job.recipient_header, &job.values, body) == job.checksum
+    Job::checksum_of(&job.recipient_header, &job.values, Job::hash_of_body(body)) == job.checksum
 }
 
 /// Quarantines a job whose attempt panicked.

@@ -28,7 +28,8 @@ pub(crate) fn check_bounds(request: &SubmitRequest, config: &Config) -> Result<(
         }
     };
     let recipients = request.recipients.len();
-    check("recipients", recipients, config.max_recipients, "split the call");
+    let field = if request.personalizations.is_empty() { "recipients" } else { "personalizations" };
+    check(field, recipients, config.max_recipients, "split the call");
     check("tags", request.tags.len(), TAGS_LIMIT, "remove some");
     if let Some(Content::Parts(parts)) = &request.content {
         let (to, cc, few) = (parts.to.len(), parts.cc.len(), "show fewer addresses");

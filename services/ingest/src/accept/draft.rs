@@ -1,7 +1,9 @@
 //! A checked request: everything that the jobs of a message have in common.
 
+pub(crate) mod personal;
+
 use std::collections::{BTreeMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use access::refusal::Refusal;
@@ -14,6 +16,7 @@ use model::{
 };
 use suppression::Mail;
 
+use self::personal::{Form, OwnCopy, Personal};
 use super::bounds::{check_bounds, check_size};
 use super::idempotency::Idempotency;
 use super::origin::Origin;
@@ -25,6 +28,7 @@ use crate::content::compose::compose;
 use crate::content::raw::{Dated, canonicalise};
 use crate::content::summary::summary;
 use crate::content::tags::{add_header_tags, check_tags};
+use crate::content::template::Template;
 use crate::content::tls_required::declines_tls_policies;
 
 /// The maximum length of a campaign or list name, in bytes.
@@ -65,8 +69,12 @@ pub(crate) struct Draft {
     /// The earliest time to send. `None`: at once.
     pub(crate) send_at: Option<Timestamp>,
     pub(crate) expires_at: Timestamp,
-    /// Canonical MIME.
+    /// Canonical MIME. With personalizations, it can have blanks.
     pub(crate) content: Bytes,
+    /// The hash of `content`, once a job has needed it.
+    body_hash: OnceLock<u128>,
+    /// What differs between the copies, if the request has personalizations.
+    pub(crate) personal: Option<Personal>,
     /// Whether each copy gets a To field with only its own recipient.
     pub(crate) individual_to: bool,
     /// Probable mistakes in the content, for the answer.
@@ -89,7 +97,7 @@ impl Draft {
     /// `key_day` is the day of the idempotency key's first use. The error names every invalid
     /// field.
     pub(crate) fn check(
-        request: SubmitRequest,
+        mut request: SubmitRequest,
         tenant: &Tenant,
         config: &Config,
         now: Timestamp,
@@ -100,12 +108,17 @@ impl Draft {
         let mut violations = Violations::default();
         let idempotency = Idempotency::of(&request, key_day, &mut violations);
         let id = idempotency.as_ref().map_or_else(MessageId::fresh, |key| key.message_id(tenant));
+        let path: fn(usize) -> String = match request.personalizations.is_empty() {
+            true => |index| format!("recipients[{index}]"),
+            false => |index| format!("personalizations[{index}].to"),
+        };
+        let form = Form::take(&mut request, &mut violations);
         let mut class = class(request.class, &mut violations);
         let parts = match &request.content {
             Some(Content::Parts(parts)) => Some(parts),
             Some(Content::Raw(_)) | None => None,
         };
-        let (recipients, requested) = recipients(&request.recipients, parts, &mut violations);
+        let (recipients, requested) = recipients(&request.recipients, path, parts, &mut violations);
         let mut labels = labels(request.tags, request.campaign, request.list, &mut violations);
         let lifetime = lifetime(request.lifetime_seconds, config, &mut violations);
         let send_at = send_at(request.send_at, config, now, &mut violations);
@@ -115,7 +128,12 @@ impl Draft {
         let given = (request.content, request.sender.as_str());
         let mut content = content(given, class, id, dated, config, &mut violations);
         if let Some(content) = &mut content {
-            BulkMarks::of(&content.bytes).fill_in(request.class, &mut class, &mut labels);
+            let mut marks = BulkMarks::of(&content.bytes);
+            if let Some(form) = &form {
+                form.remove_varying_fields(&mut content.bytes);
+                marks.is_bulk |= form.says_bulk;
+            }
+            marks.fill_in(request.class, &mut class, &mut labels);
             content.warnings.extend(add_header_tags(&content.bytes, &mut labels.tags));
         }
         if let (Some(content), Some(received)) = (&mut content, origin.received()) {
@@ -145,13 +163,57 @@ impl Draft {
                 send_at,
                 expires_at: send_at.unwrap_or(now).checked_add(lifetime).ok()?,
                 content: content.bytes.into(),
+                body_hash: OnceLock::new(),
+                personal: None,
                 individual_to: content.needs_to,
                 warnings: content.warnings,
                 tracking: request.tracking.unwrap_or_default(),
                 is_tracked: false,
             })
         };
-        violations.finish(draft())
+        let draft = violations.finish(draft())?;
+        match form {
+            Some(form) => draft.personalized(form, config),
+            None => Ok(draft),
+        }
+    }
+
+    /// Checks each recipient's copy, and replaces the content by the template that they share.
+    fn personalized(mut self, mut form: Form, config: &Config) -> Result<Self, Refusal> {
+        let mut violations = Violations::default();
+        self.warnings.extend(form.warning.take());
+        let mut personal = Personal::new(form, self.content, &mut violations);
+        let (recipients, labels) = (&mut self.recipients, &self.labels);
+        let add = |index, address: &Address| personal.add(index, address, labels, config);
+        self.requested.retain(recipients, add, &mut violations);
+        self.content = personal.template.bytes.clone();
+        self.personal = Some(personal);
+        violations.finish(Some(self))
+    }
+
+    /// The content to keep: without tracked links if this is called before they are added, and without anybody's values.
+    pub(crate) fn submitted(&self) -> Bytes {
+        self.personal.as_ref().map_or(&self.content, Personal::submitted).clone()
+    }
+
+    /// The size of the largest copy, without the fields that Postrider adds to each.
+    pub(crate) fn largest_size(&self) -> usize {
+        let largest = |personal: &Personal| personal.template.size + personal.most_added_bytes();
+        self.personal.as_ref().map_or(self.content.len(), largest)
+    }
+
+    /// Keeps subjects out of the events.
+    pub(crate) fn hide_subjects(&mut self) {
+        Arc::make_mut(&mut self.summary).subject.clear();
+        self.personal.iter_mut().for_each(Personal::hide_subjects);
+    }
+
+    /// Replaces the template of a personalized message by one with tracked links.
+    pub(crate) fn set_template(&mut self, template: Template) {
+        if let Some(personal) = &mut self.personal {
+            (self.content, self.is_tracked) = (template.bytes.clone(), template.is_tracked);
+            personal.template = template;
+        }
     }
 
     /// Replaces the content by one with tracked links.
@@ -192,7 +254,7 @@ impl Draft {
             job_id: job,
             recipient: recipient.clone(),
             attempt: 0,
-            labels: self.labels.clone(),
+            labels: self.own_copy(recipient).labels,
             accepted_at: self.accepted_at,
             next_attempt_at: self.send_at,
             reply: None,
@@ -216,7 +278,16 @@ impl Draft {
         if let Some(original) = self.requested.original(recipient) {
             original.clone_into(&mut Arc::make_mut(&mut summary).original_recipient);
         }
+        if let Some(personal) = &self.personal {
+            personal.describe(recipient, Arc::make_mut(&mut summary));
+        }
         summary
+    }
+
+    /// The header fields, labels and values of one recipient.
+    fn own_copy(&self, recipient: &Address) -> OwnCopy {
+        let personal = self.personal.as_ref().and_then(|it| it.copy(recipient, &self.labels));
+        personal.unwrap_or_else(|| OwnCopy { labels: self.labels.clone(), ..OwnCopy::default() })
     }
 
     /// Whether the sender gets bounce mail if the job for `recipient` fails.
@@ -227,7 +298,9 @@ impl Draft {
     /// Builds the job for one recipient. `content` is the stored content of this draft.
     pub(crate) fn job(&self, recipient: &Address, content: &StoredContent) -> Job {
         let to = self.individual_to.then(|| self.requested.to_field(recipient));
-        let recipient_header = Bytes::from(to.unwrap_or_default());
+        let OwnCopy { fields, labels, values, .. } = self.own_copy(recipient);
+        let recipient_header = Bytes::from(to.unwrap_or_default() + &fields);
+        let body_hash = *self.body_hash.get_or_init(|| Job::hash_of_body(&self.content));
         Job {
             id: self.job_id(recipient),
             message_id: self.id,
@@ -242,19 +315,20 @@ impl Draft {
             accepted_at: self.accepted_at,
             send_at: self.send_at,
             expires_at: self.expires_at,
-            labels: self.labels.clone(),
+            labels,
             summary: self.summary_for(recipient),
             dsn: model::Dsn::default(),
             require_tls: self.require_tls,
-            tls_optional: self.tls_optional,
+            tls_optional: self.tls_optional || declines_tls_policies(fields.as_bytes()),
             wants_bounce_mail: self.wants_bounce_mail(recipient),
             traceparent: String::new(),
-            checksum: Job::checksum_of(&recipient_header, &self.content),
+            checksum: Job::checksum_of(&recipient_header, &values, body_hash),
             recipient_header,
             body: content.body.clone(),
             packing: content.packing,
             body_size: self.content.len() as u64,
             is_tracked: self.is_tracked,
+            values,
             postponed_for: None,
         }
     }

@@ -52,24 +52,48 @@ impl Acceptor {
                 "opens and clicks are not tracked: {author} is not a verified sending domain"
             ));
         }
-        let (mut rewriter, content) =
-            (self.rewriter(links, draft, settings), draft.content.clone());
-        let mut rewrite = move || {
-            let word = PLACEHOLDER.as_bytes();
-            rewrite_html(&content, word, |html, charset| rewriter.rewrite(html, charset))
+        let rewriter = self.rewriter(links, draft, settings);
+        let rewritten = match draft.personal.is_some() {
+            true => self.rewrite_template(draft, rewriter).await,
+            false => self.rewrite_content(draft, rewriter).await,
         };
-        let rewritten = match draft.content.len() >= LARGE_REQUEST {
-            true => self.memory.compute(&draft.tenant, rewrite).await.ok().flatten(),
-            false => rewrite(),
-        };
-        match rewritten.filter(|content| content.len() as u64 <= self.config.max_message_size.0) {
-            Some(content) => {
-                draft.set_tracked(content.into());
-                links.messages.add(1, &["rewritten"]);
-            }
-            None => links.messages.add(1, &["unchanged"]),
-        }
+        links.messages.add(1, &[rewritten.map_or("unchanged", |()| "rewritten")]);
         None
+    }
+
+    /// `None` if the content stays as it is.
+    async fn rewrite_content(&self, draft: &mut Draft, mut rewriter: Rewriter) -> Option<()> {
+        let (content, word) = (draft.content.clone(), PLACEHOLDER.as_bytes());
+        let rewrite =
+            move || rewrite_html(&content, word, |html, charset| rewriter.rewrite(html, charset));
+        let content = self.rewrite(draft, rewrite).await??;
+        self.may_have(content.len()).then(|| draft.set_tracked(content.into()))
+    }
+
+    /// Like [`Self::rewrite_content`], for a message with personalizations.
+    async fn rewrite_template(&self, draft: &mut Draft, rewriter: Rewriter) -> Option<()> {
+        let personal = draft.personal.as_ref()?;
+        let (source, added) = (personal.source(), personal.most_added_bytes());
+        let template = self.rewrite(draft, move || source.template(Some(rewriter))).await?;
+        let fits = self.may_have(template.size + template.link_bytes + added);
+        (template.is_tracked && fits).then(|| draft.set_template(template))
+    }
+
+    /// Runs `work` on the content of `draft`: at once if that is small, and otherwise on a blocking thread.
+    async fn rewrite<T: Send + 'static>(
+        &self,
+        draft: &Draft,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        match draft.content.len() >= LARGE_REQUEST {
+            true => self.memory.compute(&draft.tenant, work).await.ok(),
+            false => Some(work()),
+        }
+    }
+
+    /// Whether a message may have this `size`.
+    fn may_have(&self, size: usize) -> bool {
+        size as u64 <= self.config.max_message_size.0
     }
 
     /// The tenant's settings, as the message changes them.

@@ -114,7 +114,7 @@ impl QuotaMeter {
             return Ok(None);
         };
         let count = draft.recipients.len() as u64;
-        check_message(&quotas, count, draft.content.len() as u64)?;
+        check_message(&quotas, count, draft.largest_size() as u64)?;
         self.count(draft).await
     }
 

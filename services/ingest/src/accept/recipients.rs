@@ -15,6 +15,8 @@ use crate::content::compose::{named_recipient, to_field};
 /// The bytes of detailed errors for one message. Further addresses get a short text, because
 /// clients cannot read a very large answer.
 const DETAIL_BUDGET: usize = 900;
+const NO_ADDRESS: &str = "is not an address";
+const INVALID_VALUES: &str = "has invalid values";
 /// An answer repeats at most this many characters of a malformed address.
 const MAX_ECHOED_CHARS: usize = 254;
 
@@ -26,13 +28,15 @@ pub(crate) struct RequestedRecipients {
     to_fields: HashMap<Address, String>,
     /// The addresses that the request spells differently, as it does.
     originals: HashMap<Address, String>,
+    /// The part of [`DETAIL_BUDGET`] that is used.
+    detail_bytes: usize,
 }
 
 #[derive(Debug)]
 enum RequestedRecipient {
     /// An index into the valid addresses. Repeated addresses share one.
     Address(usize),
-    /// The address is malformed.
+    /// The address is malformed, or its personalization is invalid.
     Refused(SubmittedRecipient),
 }
 
@@ -53,6 +57,35 @@ impl RequestedRecipients {
         self.all.iter().map(answer).collect()
     }
 
+    /// Refuses each recipient for which `check` fails, and removes it from `addresses`. `check` gets its index in the
+    /// request. Adds violations only if no recipient is left.
+    pub(crate) fn retain(
+        &mut self,
+        addresses: &mut Vec<Address>,
+        mut check: impl FnMut(usize, &Address) -> Result<(), String>,
+        violations: &mut Violations,
+    ) {
+        let all = std::mem::take(addresses);
+        let (mut kept, mut problems) = (HashMap::new(), Vec::new());
+        for (index, requested) in self.all.iter_mut().enumerate() {
+            let RequestedRecipient::Address(at) = requested else { continue };
+            let address = &all[*at];
+            if let Err(problem) = check(index, address) {
+                let refused = refused(&address.to_string(), &problem, INVALID_VALUES, &mut self.detail_bytes);
+                *requested = RequestedRecipient::Refused(refused);
+                problems.push((index, problem));
+                continue;
+            }
+            *at = *kept.entry(address).or_insert_with(|| {
+                addresses.push(address.clone());
+                addresses.len() - 1
+            });
+        }
+        for (index, problem) in problems.into_iter().filter(|_| addresses.is_empty()) {
+            violations.add(format!("personalizations[{index}]"), problem);
+        }
+    }
+
     /// The address as the request has it, if that differs: applications look their readers up by it.
     pub(crate) fn original(&self, recipient: &Address) -> Option<&str> {
         self.originals.get(recipient).map(String::as_str)
@@ -65,8 +98,12 @@ impl RequestedRecipients {
     }
 }
 
-/// Sets the recipients of a message in parts to its To, Cc and Bcc, unless the request names them.
+/// Sets the recipients of a message in parts to those of its personalizations, or else to its To, Cc and Bcc, unless the
+/// request names them.
 pub(crate) fn default_recipients(request: &mut SubmitRequest) {
+    if request.recipients.is_empty() {
+        request.recipients = request.personalizations.iter().map(|one| one.to.clone()).collect();
+    }
     if let Some(Content::Parts(parts)) = &mut request.content
         && request.recipients.is_empty()
     {
@@ -75,9 +112,11 @@ pub(crate) fn default_recipients(request: &mut SubmitRequest) {
     }
 }
 
-/// Parses `texts` and removes duplicates. Adds violations only if no address is valid.
+/// Parses `texts` and removes duplicates. Adds violations only if no address is valid. `path` names the field with this
+/// index.
 pub(crate) fn recipients(
     texts: &[String],
+    path: impl Fn(usize) -> String,
     parts: Option<&MessageParts>,
     violations: &mut Violations,
 ) -> (Vec<Address>, RequestedRecipients) {
@@ -119,19 +158,19 @@ pub(crate) fn recipients(
                 RequestedRecipient::Address(*at)
             }
             Err(problem) if has_addresses => {
-                RequestedRecipient::Refused(refused(text, &problem, &mut detail_bytes))
+                RequestedRecipient::Refused(refused(text, &problem.to_string(), NO_ADDRESS, &mut detail_bytes))
             }
             // The check of its header field reports it.
             Err(_) if is_shown(index, text) => continue,
             Err(problem) => {
                 let problem = format!("{} {problem}", quoted(text));
-                violations.add(format!("recipients[{index}]"), problem);
+                violations.add(path(index), problem);
                 continue;
             }
         });
     }
     let all = requested;
-    (addresses, RequestedRecipients { all, to_fields, originals })
+    (addresses, RequestedRecipients { all, to_fields, originals, detail_bytes })
 }
 
 /// The address in `text`, if it is not spelled like `address`, which was read from it.
@@ -144,10 +183,11 @@ fn original(text: &str, address: &Address) -> Option<String> {
     (given != usual && given.len() <= MAX_ECHOED_CHARS).then_some(given)
 }
 
-fn refused(text: &str, problem: &AddressError, detail_bytes: &mut usize) -> SubmittedRecipient {
-    let mut detail = problem.to_string();
+/// The answer for `text`: its `problem`, or else the `short` form of it.
+fn refused(text: &str, problem: &str, short: &str, detail_bytes: &mut usize) -> SubmittedRecipient {
+    let mut detail = problem;
     if *detail_bytes + detail.len() > DETAIL_BUDGET {
-        detail = "is not an address".to_owned();
+        detail = short;
     } else {
         *detail_bytes += detail.len();
     }
@@ -167,7 +207,7 @@ mod tests {
     fn read(texts: &[&str]) -> Result<(Vec<Address>, RequestedRecipients), String> {
         let mut violations = Violations::default();
         let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
-        let found = recipients(&texts, None, &mut violations);
+        let found = recipients(&texts, |index| format!("recipients[{index}]"), None, &mut violations);
         let found = violations.finish(Some(found));
         found.map_err(|refused| refused.message().to_owned())
     }

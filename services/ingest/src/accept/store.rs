@@ -5,13 +5,11 @@ pub(crate) mod copy_memory;
 pub(crate) mod lane_chooser;
 pub(super) mod published;
 
-use std::sync::Arc;
-
 use access::refusal::Refusal;
 use api::v1::SubmittedRecipient;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use model::{Address, Body, Event, EventKind, Job, Sabotage, Timestamp};
+use model::{Event, EventKind, Job, Sabotage, Timestamp};
 use queue::{Batching, QueueError, Stage};
 use telemetry::{OpenSpan, SpanKind};
 
@@ -29,7 +27,7 @@ impl Acceptor {
     /// Stores the content and a job for each recipient that needs one. Fails if every job fails.
     pub(super) async fn store(
         &self,
-        draft: &Arc<Draft>,
+        draft: &Draft,
         screened: &Screened,
         earlier: EarlierCall,
     ) -> Result<Vec<SubmittedRecipient>, Refusal> {
@@ -40,7 +38,7 @@ impl Acceptor {
     /// Publishes a job for each recipient that needs one. Fails if every job fails.
     async fn publish(
         &self,
-        draft: &Arc<Draft>,
+        draft: &Draft,
         screened: &Screened,
         content: &StoredContent,
         earlier: EarlierCall,
@@ -48,7 +46,8 @@ impl Acceptor {
         let copies = self.copy_memory.for_message();
         let storing = self.traces.part("store", SpanKind::Producer);
         storing.iter().for_each(|span| span.set("messaging.system", "nats"));
-        let jobs = self.jobs(draft, screened.to_queue(), content).await?;
+        // Each job is built when it is published, to save memory.
+        let jobs = screened.to_queue().into_iter().map(|one| draft.job(&one, content));
         let published: Vec<Published> = stream::iter(traced(numbered(jobs), storing.as_ref()))
             .map(|job| async {
                 let stored = self.publish_job(draft, &job, earlier, &copies).await;
@@ -58,30 +57,6 @@ impl Acceptor {
             .collect()
             .await;
         answers(screened.with_jobs(published), &draft.tenant)
-    }
-
-    /// Builds a job for each of the `recipients`.
-    ///
-    /// Jobs with inline content are built lazily, to save memory. Jobs that share a body are built
-    /// in advance on a blocking thread, because each needs a checksum of the whole content.
-    async fn jobs<'a>(
-        &self,
-        draft: &'a Arc<Draft>,
-        recipients: Vec<Address>,
-        content: &'a StoredContent,
-    ) -> Result<Box<dyn Iterator<Item = Job> + Send + 'a>, Refusal> {
-        if matches!(content.body, Body::Inline(_)) {
-            let recipients = recipients.into_iter();
-            return Ok(Box::new(recipients.map(|one| draft.job(&one, content))));
-        }
-        let (draft, content) = (Arc::clone(draft), content.clone());
-        let tenant = draft.tenant.clone();
-        let make = move || -> Vec<Job> {
-            let recipients = recipients.iter();
-            recipients.map(|one| draft.job(one, &content)).collect()
-        };
-        let jobs = self.memory.compute(&tenant, make).await?;
-        Ok(Box::new(jobs.into_iter()))
     }
 
     async fn publish_job(

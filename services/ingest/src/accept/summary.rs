@@ -16,10 +16,9 @@ impl Acceptor {
             // The tenant's choice is unknown.
             Ok(_) | Err(_) => true,
         });
-        let summary = Arc::make_mut(&mut draft.summary);
-        summary.api_key = key.map(|key| key.to_string()).unwrap_or_default();
+        Arc::make_mut(&mut draft.summary).api_key = key.map(|key| key.to_string()).unwrap_or_default();
         if hides_subject {
-            summary.subject.clear();
+            draft.hide_subjects();
         }
     }
 }

@@ -18,7 +18,7 @@ const MAX_CAMPAIGN_BYTES: usize = 64;
 /// The signs of bulk mail in a message's header.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct BulkMarks {
-    is_bulk: bool,
+    pub(crate) is_bulk: bool,
     /// Visible ASCII. Only bulk mail has one.
     campaign: Option<String>,
 }
@@ -56,7 +56,8 @@ impl BulkMarks {
     }
 }
 
-fn says_bulk(field: &[u8]) -> bool {
+/// Whether only bulk mail has this header `field`.
+pub(crate) fn says_bulk(field: &[u8]) -> bool {
     if !is(field, "Precedence") {
         return BULK_FIELDS.iter().any(|name| is(field, name));
     }

@@ -28,7 +28,8 @@ pub(crate) fn summary(content: &CheckedContent) -> MessageSummary {
     }
 }
 
-fn short_line(text: &str) -> String {
+/// `text` as a summary has it.
+pub(crate) fn short_line(text: &str) -> String {
     let text = text.trim();
     text[..text.floor_char_boundary(MAX_TEXT_BYTES)].replace(char::is_control, " ")
 }

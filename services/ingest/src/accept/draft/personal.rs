@@ -10,17 +10,17 @@ mod form;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use access::refusal::violations::Violations;
 use api::v1::Personalization;
 use bytes::Bytes;
-use model::Address;
+use model::{Address, Labels, MessageSummary};
 use tracking::Rewriter;
 
 pub(super) use self::copy::OwnCopy;
 pub(super) use self::form::Form;
-use crate::accept::recipients::RequestedRecipients;
 use crate::config::Config;
 use crate::content::summary::short_line;
 use crate::content::template::Template;
@@ -28,72 +28,73 @@ use crate::content::template::Template;
 /// The most bytes that values may add to the body of a copy. A worker does not reserve memory for them.
 const GROWTH_LIMIT: usize = 512 << 10;
 
-/// The checked personalizations of a message.
+/// The personalizations of a message.
 #[derive(Debug)]
 pub(crate) struct Personal {
-    form: Form,
-    /// The message with its placeholders, and without any recipient's values.
-    submitted: Bytes,
+    source: Arc<Source>,
+    pub(super) template: Template,
     readers: HashMap<Address, Reader>,
+}
+
+/// All that templates and copies are built from.
+#[derive(Debug)]
+pub(crate) struct Source {
+    form: Form,
+    /// The message with its placeholders. Of the header fields that differ, it has only the subject.
+    message: Bytes,
+}
+
+impl Source {
+    /// The body to store. A `rewriter` adds tracking.
+    pub(crate) fn template(&self, rewriter: Option<Rewriter>) -> Template {
+        let message = self.form.without_varying_subject(&self.message);
+        Template::cut(message, &self.form.placeholders, &self.form.unescaped, rewriter)
+    }
 }
 
 /// A recipient whose copy is valid.
 #[derive(Debug)]
-pub(super) struct Reader {
-    given: Personalization,
-    /// The beginning of its subject, if subjects differ.
-    pub(super) subject: Option<String>,
+struct Reader {
+    /// The index of its personalization.
+    index: usize,
+    /// The subject for its events, if subjects differ.
+    subject: Option<String>,
     /// The bytes that its header fields and values add to the template.
-    pub(super) added_bytes: usize,
+    added_bytes: usize,
 }
 
-/// The recipients of a message, before and after their personalizations are checked.
-pub(super) type Recipients<'a> = (&'a mut Vec<Address>, &'a mut RequestedRecipients);
-
 impl Personal {
-    /// Checks the copy of each recipient, and refuses those whose copy is invalid. `composed` is the message that was
-    /// built from the parts that `form` has left.
-    pub(super) fn check(
-        mut form: Form,
-        composed: Vec<u8>,
-        tags: &BTreeMap<String, String>,
-        (addresses, requested): Recipients<'_>,
-        config: &Config,
-        violations: &mut Violations,
-    ) -> (Self, Template) {
-        let mut given = std::mem::take(&mut form.personalizations);
-        let submitted = form.without_varying_fields(composed).into();
-        let mut personal = Self { form, submitted, readers: HashMap::new() };
-        let template = personal.template(None);
-        if personal.form.has_blanks && template.variables.is_empty() {
+    /// Makes the template of `message`, which was built from the parts that `form` has left. It has no recipients yet.
+    pub(super) fn new(form: Form, message: Bytes, violations: &mut Violations) -> Self {
+        let source = Arc::new(Source { form, message });
+        let template = source.template(None);
+        if source.form.has_blanks && template.variables.is_empty() {
             let problem = "make the body a file or sign it, so its placeholders cannot be filled in; remove \
                            Content-Disposition or ARC-Message-Signature";
             violations.add("parts.headers", problem);
         }
-        let room = (config.max_message_size.0 as usize).saturating_sub(template.size);
-        let add = |index: usize, address: &Address| {
-            personal.add(address, std::mem::take(&mut given[index]), tags, (&template, room))
-        };
-        requested.retain(addresses, add, violations);
-        (personal, template)
+        Self { source, template, readers: HashMap::new() }
     }
 
-    /// Adds a recipient if its copy is valid, and adds at most `room` bytes to the template. The error says what is wrong.
-    fn add(
+    /// Adds the recipient with this `index` if its copy is valid. `labels` are those of the message. The error says what is
+    /// wrong.
+    pub(super) fn add(
         &mut self,
+        index: usize,
         address: &Address,
-        mut given: Personalization,
-        tags: &BTreeMap<String, String>,
-        (template, room): (&Template, usize),
+        labels: &Labels,
+        config: &Config,
     ) -> Result<(), String> {
-        given.to.clear();
+        let (form, variables) = (&self.source.form, &self.template.variables);
+        let given = &form.personalizations[index];
         if let Some(first) = self.readers.get(address) {
             let problem = "is listed again with other contents; send this copy in another call";
-            return if first.given == given { Ok(()) } else { Err(problem.to_owned()) };
+            let is_same = are_alike(&form.personalizations[first.index], given);
+            return if is_same { Ok(()) } else { Err(problem.to_owned()) };
         }
         let mut violations = Violations::default();
-        let copy = OwnCopy::build(&self.form, &given, tags, &template.variables, &mut violations);
-        let sizes = template.variables.iter().zip(&copy.values).map(|(variable, value)| variable.size(value));
+        let copy = OwnCopy::build(form, given, labels, variables, &mut violations);
+        let sizes = variables.iter().zip(&copy.values).map(|(variable, value)| variable.size(value));
         let growth: usize = sizes.sum();
         let added_bytes = growth + copy.fields.len();
         if growth > GROWTH_LIMIT {
@@ -101,30 +102,23 @@ impl Personal {
                 "add {growth} bytes to the message, more than {GROWTH_LIMIT}; shorten them, or use them less often"
             );
             violations.add("values", problem);
-        } else if added_bytes > room {
+        } else if (self.template.size + added_bytes) as u64 > config.max_message_size.0 {
             let problem = "make the message larger than this server allows (ingest.max_message_size); shorten them";
             violations.add("values", problem);
         }
         violations.finish(Some(())).map_err(|refusal| refusal.message().to_owned())?;
         let subject = copy.subject.as_deref().map(short_line);
-        self.readers.insert(address.clone(), Reader { given, subject, added_bytes });
+        self.readers.insert(address.clone(), Reader { index, subject, added_bytes });
         Ok(())
     }
 
-    /// The body to store. A `rewriter` adds tracking. The variables are the same with it and without.
-    pub(crate) fn template(&self, rewriter: Option<Rewriter>) -> Template {
-        let Form { placeholders, unescaped, .. } = &self.form;
-        let message = self.form.without_varying_subject(&self.submitted);
-        Template::cut(message, placeholders, unescaped, rewriter)
+    pub(crate) fn source(&self) -> Arc<Source> {
+        Arc::clone(&self.source)
     }
 
     /// The message with its placeholders.
     pub(super) fn submitted(&self) -> &Bytes {
-        &self.submitted
-    }
-
-    pub(super) fn reader(&self, address: &Address) -> Option<&Reader> {
-        self.readers.get(address)
+        &self.source.message
     }
 
     /// The most bytes that any recipient adds to the template.
@@ -132,14 +126,29 @@ impl Personal {
         self.readers.values().map(|reader| reader.added_bytes).max().unwrap_or_default()
     }
 
-    /// The parts of a recipient's copy that are its own. `tags` are those of the message.
-    pub(super) fn copy(
-        &self,
-        address: &Address,
-        tags: &BTreeMap<String, String>,
-        template: &Template,
-    ) -> Option<OwnCopy> {
-        let (given, checked) = (&self.reader(address)?.given, &mut Violations::default());
-        Some(OwnCopy::build(&self.form, given, tags, &template.variables, checked))
+    /// Makes the `summary` of the message that of a recipient's copy.
+    pub(super) fn describe(&self, address: &Address, summary: &mut MessageSummary) {
+        let Some(reader) = self.readers.get(address) else { return };
+        summary.size = (self.template.size + reader.added_bytes) as u64;
+        if let Some(subject) = &reader.subject {
+            summary.subject.clone_from(subject);
+        }
     }
+
+    pub(super) fn hide_subjects(&mut self) {
+        self.readers.values_mut().for_each(|reader| reader.subject = None);
+    }
+
+    /// The parts of a recipient's copy that are its own. `labels` are those of the message.
+    pub(super) fn copy(&self, address: &Address, labels: &Labels) -> Option<OwnCopy> {
+        let (form, checked) = (&self.source.form, &mut Violations::default());
+        let given = &form.personalizations[self.readers.get(address)?.index];
+        Some(OwnCopy::build(form, given, labels, &self.template.variables, checked))
+    }
+}
+
+/// Whether they differ at most in the spelling of their address.
+fn are_alike(one: &Personalization, other: &Personalization) -> bool {
+    let Personalization { to: _, values, tags, headers, subject } = one;
+    (values, tags, headers, subject) == (&other.values, &other.tags, &other.headers, &other.subject)
 }

@@ -94,7 +94,8 @@ pub(crate) fn size(job: &Job) -> usize {
         model::Body::Inline(bytes) => bytes.len(),
         model::Body::Shared(_) => 0,
     };
-    JOB_OVERHEAD + tags + content
+    let values: usize = job.values.iter().map(|value| value.len()).sum();
+    JOB_OVERHEAD + tags + job.recipient_header.len() + values + content
 }
 
 #[cfg(test)]

@@ -88,7 +88,7 @@ fn alternative(mut forms: Vec<Content>) -> Content {
 }
 
 /// Converts line ends to CRLF. lettre's own conversion takes quadratic time.
-pub(super) fn text_with_crlf(text: &str) -> String {
+pub(crate) fn text_with_crlf(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\n', "\r\n")
 }
 

@@ -92,14 +92,23 @@ const KNOWN: [(&str, Syntax); 31] = [
 
 /// Formats the fields in their order, without the options. Adds a violation for every invalid one.
 pub(super) fn own_fields(fields: &[HeaderField], violations: &mut Violations) -> String {
+    let at = |(index, field)| (format!("parts.headers[{index}]"), field);
+    fields_at(fields.iter().enumerate().map(at), violations)
+}
+
+/// [`own_fields`] for fields that come with their path in the request.
+pub(crate) fn fields_at<'a>(
+    fields: impl Iterator<Item = (String, &'a HeaderField)>,
+    violations: &mut Violations,
+) -> String {
     let mut written = String::new();
     let mut known = HashSet::new();
-    for (index, HeaderField { name, value }) in fields.iter().enumerate() {
+    for (path, HeaderField { name, value }) in fields {
         if is_option(name.as_bytes()) {
             continue;
         }
         let (name_at, value_at) =
-            (format!("parts.headers[{index}].name"), format!("parts.headers[{index}].value"));
+            (format!("{path}.name"), format!("{path}.value"));
         let Some(header_name) = violations.check(name_at.as_str(), check_name(name)) else {
             continue;
         };
@@ -136,7 +145,8 @@ pub(super) fn own_fields(fields: &[HeaderField], violations: &mut Violations) ->
     written
 }
 
-fn check_name(name: &str) -> Result<HeaderName, String> {
+/// Checks that a sender may give a field this `name`.
+pub(crate) fn check_name(name: &str) -> Result<HeaderName, String> {
     let is_visible = name.bytes().all(|c| matches!(c, 33..=126));
     let token = HeaderName::new_from_ascii(name.to_owned()).ok();
     let Some(token) = token.filter(|_| is_visible) else {

@@ -35,6 +35,14 @@ pub(super) const MESSAGE: Shape = &[
     field(3, "recipients", 10_000, &[]),
     field(5, "parts", 1, PARTS),
     field(7, "tags", 1000, &[]),
+    field(30, "personalizations", 10_000, PERSONALIZATION),
+    field(31, "default_values", 1000, &[]),
+    field(32, "unescaped_placeholders", 1000, &[]),
+];
+const PERSONALIZATION: Shape = &[
+    field(2, "personalizations.values", 1000, &[]),
+    field(3, "personalizations.tags", 1000, &[]),
+    field(4, "personalizations.headers", 1000, &[]),
 ];
 const PARTS: Shape = &[
     field(2, "parts.to", 10_000, &[]),
@@ -125,7 +133,7 @@ fn next_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
 #[cfg(test)]
 mod tests {
     use api::v1::submit_request::Content;
-    use api::v1::{Attachment, HeaderField, MessageParts, SubmitBatchRequest, SubmitRequest};
+    use api::v1::{Attachment, HeaderField, MessageParts, Personalization, SubmitBatchRequest, SubmitRequest};
     use prost::Message as _;
 
     use super::*;
@@ -178,6 +186,18 @@ mod tests {
             let refused = count(&message, shape).unwrap_err();
             assert!(refused.message().contains(field), "{field}: {refused}");
         }
+    }
+
+    #[test]
+    fn the_values_of_all_recipients_are_counted() {
+        let values = (0..300).map(|name| (format!("{name}"), String::new())).collect();
+        let one = Personalization { values, ..Personalization::default() };
+        let count = |recipients| {
+            let personalizations = vec![one.clone(); recipients];
+            count(&SubmitRequest { personalizations, ..request() }.encode_to_vec(), MESSAGE)
+        };
+        assert_eq!(count(2).unwrap(), 30 + 2 * 301);
+        assert!(count(1000).is_err());
     }
 
     #[test]

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, HashSet};
 use access::refusal::violations::{Violations, quoted};
 use api::v1::{HeaderField, Personalization};
 use bytes::Bytes;
+use model::Labels;
 
 use super::form::Form;
-use crate::accept::labels::check_tags;
 use crate::content::compose::{decoded, fields_at, reply_to_field, subject_field, text_with_crlf};
 use crate::content::raw::is_option;
+use crate::content::tags::{add_header_tags, check_tags};
 use crate::content::template::Variable;
 
 /// The maximum bytes of a recipient's values for the body. They are stored in its job.
@@ -18,24 +19,24 @@ const VALUES_LIMIT: usize = 64 << 10;
 const TEXTS_LIMIT: usize = 32 << 10;
 
 /// The parts of a copy that are stored in its job.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct OwnCopy {
     /// Header fields, encoded and folded. To is not among them.
     pub(crate) fields: String,
     /// The text of its Subject field, if `fields` has that.
-    pub(super) subject: Option<String>,
-    /// With those of the message.
-    pub(crate) tags: BTreeMap<String, String>,
+    pub(crate) subject: Option<String>,
+    /// Those of the message, with its own tags.
+    pub(crate) labels: Labels,
     /// One for each variable of the template.
     pub(crate) values: Vec<Bytes>,
 }
 
 impl OwnCopy {
-    /// Builds the copy for `given`. `tags` are those of the message. Adds a violation for each fault.
+    /// Builds the copy for `given`. `labels` are those of the message. Adds a violation for each fault.
     pub(super) fn build(
         form: &Form,
         given: &Personalization,
-        tags: &BTreeMap<String, String>,
+        labels: &Labels,
         variables: &[Variable],
         violations: &mut Violations,
     ) -> Self {
@@ -44,15 +45,18 @@ impl OwnCopy {
         let subject = filler.subject();
         let reply_to = filler.reply_to();
         let headers = filler.headers();
-        let tags = filler.tags(tags);
+        let mut tags = filler.tags(&labels.tags);
         let values = filler.values(variables);
         let fields = [
             subject.as_ref().map(|text| subject_field(text, violations)).unwrap_or_default(),
             reply_to_field(&reply_to, violations),
             fields_at(headers.iter().map(|(path, field)| (path.clone(), field)), violations),
-        ];
-        check_tags(&tags, violations);
-        Self { fields: fields.concat(), subject, tags, values }
+        ]
+        .concat();
+        check_tags("tags", &tags, violations);
+        add_header_tags(fields.as_bytes(), &mut tags);
+        let labels = Labels { tags, campaign: labels.campaign.clone(), list: labels.list.clone() };
+        Self { fields, subject, labels, values }
     }
 }
 

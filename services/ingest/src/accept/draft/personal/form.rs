@@ -7,6 +7,7 @@ use api::v1::submit_request::Content;
 use api::v1::{HeaderField, MessageParts, Personalization, SubmitRequest};
 use bytes::Bytes;
 
+use crate::content::bulk::says_bulk;
 use crate::content::compose::{check_name, decoded};
 use crate::content::placeholders::Placeholders;
 use crate::content::raw::{end_of_header, fields, is_option};
@@ -35,6 +36,8 @@ pub(crate) struct Form {
     pub(super) fields: Vec<(usize, HeaderField)>,
     /// The names of all header fields that differ, in lower case.
     varying: HashSet<String>,
+    /// Whether any recipient's header fields mark bulk mail.
+    pub(crate) says_bulk: bool,
     /// A probable mistake, for the answer.
     pub(crate) warning: Option<String>,
 }
@@ -65,7 +68,10 @@ impl Form {
             true => std::mem::take(&mut parts.reply_to),
             false => Vec::new(),
         };
+        let own_fields = personalizations.iter().flat_map(|one| &one.headers);
+        let marks_bulk = |it: &HeaderField| says_bulk(format!("{}:{}", it.name, it.value).as_bytes());
         Some(Self {
+            says_bulk: parts.headers.iter().chain(own_fields).any(marks_bulk),
             subject: subjects_differ.then(|| parts.subject.clone()),
             fields: take_fields(parts, &varying),
             default_values: std::mem::take(&mut request.default_values),
@@ -85,9 +91,8 @@ impl Form {
     }
 
     /// Removes the header fields that differ from `message`, except the subject.
-    pub(super) fn without_varying_fields(&self, mut message: Vec<u8>) -> Vec<u8> {
-        remove_fields(&mut message, |name| self.varying.contains(name));
-        message
+    pub(crate) fn remove_varying_fields(&self, message: &mut Vec<u8>) {
+        remove_fields(message, |name| self.varying.contains(name));
     }
 
     /// Removes the subject from `message` if it differs.

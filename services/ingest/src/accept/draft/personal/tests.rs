@@ -223,7 +223,7 @@ fn tracking_leaves_links_with_values_to_the_worker() {
     let settings = TrackingSettings { clicks: true, ..TrackingSettings::default() };
     let (base, keys) = ("https://t.example".parse().unwrap(), LinkKeys::new(&[1; 32], &[]));
     let rewriter = Rewriter::new(base, keys, mail, settings, "");
-    let template = draft.personal.as_ref().unwrap().template(Some(rewriter));
+    let template = draft.personal.as_ref().unwrap().source().template(Some(rewriter));
     draft.set_template(template);
     let copy = copy(&draft, ANN);
     let html = parse(&copy).body_html(0).unwrap().into_owned();

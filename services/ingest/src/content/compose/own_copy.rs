@@ -1,0 +1,32 @@
+//! Writes the header fields that differ between the copies of a message.
+
+use access::refusal::violations::Violations;
+use email_encoding::headers::rfc2047;
+use email_encoding::headers::writer::EmailWriter;
+
+use super::addresses::{address_field, all_listed};
+use super::own_fields::text_field;
+use super::{SUBJECT, check_line};
+
+/// The Subject field for `text`, which the reader sees as it is, even if it looks like an encoded word.
+pub(crate) fn subject_field(text: &str, violations: &mut Violations) -> String {
+    let text = text.trim().replace('\t', " ");
+    if !check_line("subject", &text, violations) {
+        return String::new();
+    }
+    if !text.contains("=?") {
+        return text_field(SUBJECT, text);
+    }
+    let mut field = "Subject: ".to_owned();
+    let length = field.len();
+    let mut writer = EmailWriter::new(&mut field, length, 0, false);
+    // Writing to a string cannot fail.
+    rfc2047::encode(&text, &mut writer).unwrap_or_default();
+    drop(writer);
+    field + "\r\n"
+}
+
+/// The Reply-To field for these entries. Empty if there are none.
+pub(crate) fn reply_to_field(entries: &[String], violations: &mut Violations) -> String {
+    address_field("Reply-To", &all_listed("parts.reply_to", entries, violations))
+}
