@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use model::Tenant;
+use model::{Provider, Tenant};
 use tokio_postgres::{IsolationLevel, Row, Transaction};
 
 use crate::filter::Conditions;
@@ -99,6 +99,10 @@ pub struct Counts {
     pub delivery_times: BTreeMap<u32, u64>,
     /// Those that complained.
     pub complained: u64,
+    /// Those whose mail was accepted by one of [`Provider::WITHOUT_FEEDBACK`], even if it bounced later.
+    pub delivered_silently: u64,
+    /// Those that complained at such a provider.
+    pub unexpected_complaints: u64,
     /// Those that unsubscribed.
     pub unsubscribed: u64,
     /// Those with at least one open.
@@ -133,6 +137,15 @@ impl Counts {
             (_, "clicks") => &mut self.clicks,
             _ => return,
         } += amount;
+    }
+
+    /// Notes that `amount` of what was added for `measure` is mail to providers without feedback.
+    fn add_silent(&mut self, measure: &str, amount: u64) {
+        match (State::named(measure), measure) {
+            (Some(State::Delivered | State::BouncedLate), _) => self.delivered_silently += amount,
+            (_, "complained") => self.unexpected_complaints += amount,
+            _ => {}
+        }
     }
 }
 
@@ -217,11 +230,14 @@ impl Statistics {
         };
         let (sql, limit) = (&conditions.sql, self.limit + 1);
         let states = State::ALL.map(State::as_str).join(",");
+        let silent = Provider::WITHOUT_FEEDBACK.join(",");
         let query = format!(
-            "SELECT period, labels, min(first), max(last) AS last_hour, array_agg(measure), array_agg(detail), array_agg(amount)
+            "SELECT period, labels, min(first), max(last) AS last_hour, array_agg(measure), array_agg(detail),
+                    array_agg(amount), array_agg(silent)
              FROM (
                SELECT {period} AS period, ARRAY[{values}]::text[] COLLATE \"C\" AS labels, measure, detail,
-                      min(hour) AS first, max(hour) AS last, sum(recipients)::bigint AS amount
+                      min(hour) AS first, max(hour) AS last, sum(recipients)::bigint AS amount,
+                      coalesce(sum(recipients) FILTER (WHERE provider = ANY('{{{silent}}}')), 0)::bigint AS silent
                FROM counts JOIN series ON (series.tenant, day, id) = (counts.tenant, hour::date, counts.series)
                WHERE {sql} GROUP BY 1, 2, 3, 4 HAVING sum(recipients) > 0
              ) measures
@@ -247,10 +263,13 @@ fn group(row: &Row, total: &mut Counts) -> Result<Group, LogError> {
         counts: Counts::default(),
     };
     let (measures, details): (Vec<&str>, Vec<&str>) = (columns.take()?, columns.take()?);
-    let amounts: Vec<i64> = columns.take()?;
-    for ((measure, detail), amount) in measures.into_iter().zip(details).zip(amounts) {
-        group.counts.add(measure, detail, amount.cast_unsigned());
-        total.add(measure, detail, amount.cast_unsigned());
+    let (amounts, silent): (Vec<i64>, Vec<i64>) = (columns.take()?, columns.take()?);
+    let amounts = amounts.into_iter().zip(silent);
+    for ((measure, detail), (amount, silent)) in measures.into_iter().zip(details).zip(amounts) {
+        for counts in [&mut group.counts, &mut *total] {
+            counts.add(measure, detail, amount.cast_unsigned());
+            counts.add_silent(measure, silent.cast_unsigned());
+        }
     }
     Ok(group)
 }

@@ -11,6 +11,9 @@ use crate::tenant::{NameError, check_name};
 pub struct Provider(Arc<str>);
 
 impl Provider {
+    /// The providers that have no feedback loop for single messages. Complaint rates leave their mail out.
+    pub const WITHOUT_FEEDBACK: [&str; 3] = ["google", "icloud", "microsoft365"];
+
     /// Creates a provider from a known name or a host name: lower-case letters, digits, dots and hyphens.
     ///
     /// Other characters become hyphens, so that the name can be part of a key.

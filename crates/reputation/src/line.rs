@@ -36,6 +36,12 @@ impl Line {
         Self(percent / 100.0)
     }
 
+    /// The line from which a share is near this one: at four fifths of it.
+    #[must_use]
+    pub fn near(self) -> Self {
+        Self(self.0 * 0.8)
+    }
+
     /// Judges `events` bad results among `messages`.
     pub fn judge(self, events: u64, messages: u64) -> Standing {
         let total = messages.max(events) as f64;

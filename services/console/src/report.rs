@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use api::json::short;
 use api::v1::{
-    Counts, Dimension, Interval, LogCoverage, StatisticsRequest, StatisticsResponse, StatisticsRow,
+    Counts, Dimension, Interval, LogCoverage, Share, StatisticsRequest, StatisticsResponse,
+    StatisticsRow,
 };
 use model::Timestamp;
 use tonic::Status;
@@ -113,11 +114,12 @@ impl<'a> Report<'a> {
             0 => "none is waiting".into(),
             waiting => format!("{} waiting", number(waiting)),
         };
+        let [bounces, complaints] = rates(total);
         let mut shown = vec![
             tile(self.messages("accepted", ""), "Accepted", &number(total.accepted), waiting),
-            rate("Delivered", "delivered", total.delivered, ended(total)),
-            rate("Bounced", "bounced", total.bounced, ended(total)),
-            rate("Complaints", "complained", total.complained, total.delivered),
+            rate("Delivered", "delivered", total.delivered, bounces.whole),
+            rate("Bounced", "bounced", bounces.part, bounces.whole),
+            rate("Complaints", "complained", complaints.part, complaints.whole),
         ];
         if total.opened + total.clicked > 0 {
             shown.push(rate("Opened", "opened", total.opened, total.delivered));
@@ -183,13 +185,14 @@ impl<'a> Report<'a> {
                 _ => link(self.messages(status, &filter), text),
             };
             let rate = |status, part, whole| cell(status, part, percent(part, whole));
+            let [bounces, complaints] = rates(&counts);
             vec![
                 name,
                 cell("accepted", counts.accepted, number(counts.accepted)),
                 cell("waiting", waiting(&counts), number(waiting(&counts))),
-                rate("delivered", counts.delivered, ended(&counts)),
-                rate("bounced", counts.bounced, ended(&counts)),
-                rate("complained", counts.complained, counts.delivered),
+                rate("delivered", counts.delivered, bounces.whole),
+                rate("bounced", bounces.part, bounces.whole),
+                rate("complained", complaints.part, complaints.whole),
                 rate("opened", counts.opened, counts.delivered),
                 rate("clicked", counts.clicked, counts.delivered),
             ]
@@ -236,9 +239,9 @@ pub(crate) fn no_mail() -> Html {
     empty(Icon::CHART, "No mail in this time range", "Choose a longer one, or send a message.")
 }
 
-/// The recipients that delivery has finished with. Delivery and bounce rates are shares of these.
-pub(crate) fn ended(counts: &Counts) -> u64 {
-    counts.delivered + counts.bounced + counts.expired
+/// The bounce rate and the complaint rate. The delivery rate has the same whole as the bounce rate.
+fn rates(counts: &Counts) -> [Share; 2] {
+    [counts.bounce_rate, counts.complaint_rate].map(Option::unwrap_or_default)
 }
 
 fn waiting(counts: &Counts) -> u64 {

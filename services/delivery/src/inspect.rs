@@ -154,7 +154,7 @@ impl Inspection {
         let _ = tokio::time::timeout(LOOKUP_TIMEOUT, looking).await;
     }
 
-    /// Adds the provider of `domain` and its last attempts, if the provider is known.
+    /// Adds the provider of `domain`, if it is known, and its last attempts.
     async fn add_domain(&self, survey: &mut Survey, domain: Domain) {
         let last = self.traffic.last_attempts(&domain).unwrap_or_default();
         let relay = || self.sources.pools().relay_of(&domain);
@@ -164,8 +164,9 @@ impl Inspection {
             provider = route.map(|route| route.provider().clone());
         }
         let failed = || last.failure.as_ref()?.provider.clone();
-        if let Some(provider) = provider.or_else(failed) {
-            survey.add_attempts(domain, provider, last);
+        match provider.or_else(failed) {
+            Some(provider) => survey.add_attempts(domain, provider, last),
+            None => survey.add_unrouted(domain, last),
         }
     }
 

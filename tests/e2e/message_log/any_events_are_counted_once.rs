@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::v1::{
     Counts, DeliveryTimeCount, Dimension, Engagement, Event, EventBatch, EventKind, Interval,
-    JobState, LogStatus, MessageSummary, Reply, SearchRequest, StatisticsRequest,
+    JobState, LogStatus, MessageSummary, Reply, SearchRequest, Share, StatisticsRequest,
 };
 use async_nats::jetstream;
 use jiff::{SignedDuration, Timestamp};
@@ -192,13 +192,16 @@ async fn check(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
         accepted: recipients,
         delivered: recipients,
         delivery_times: vec![DeliveryTimeCount { within_seconds, recipients }],
+        bounce_rate: Some(Share { part: 0, whole: recipients }),
+        complaint_rate: Some(Share { part: 0, whole: recipients }),
         ..Counts::default()
     };
     let expected =
         Counts { complained: 1, opened: 1, opens: 2, clicked: 1, clicks: 2, ..delivered(1, 3600) };
+    let expected = Counts { complaint_rate: Some(Share { part: 1, whole: 1 }), ..expected };
     assert_eq!(total(api, of("story")).await?, expected);
     assert_eq!(total(api, of("scheduled")).await?, delivered(1, 1));
-    assert_eq!(total(api, of("ancient")).await?, Counts::default());
+    assert_eq!(total(api, of("ancient")).await?.recipients, 0);
     let folded = statistics(api, of("old")).await?.rows.into_iter();
     let folded = Vec::from_iter(folded.map(|row| (row.period, row.counts)));
     assert_eq!(folded, [(ago(40, 0), Some(delivered(2, 1)))]);

@@ -301,12 +301,12 @@ fn feedback() -> Dashboard {
                  client that has the most.",
             ),
             Panel::lines(
-                "Complaint rate",
+                "Complaints per delivery",
                 SHARE,
                 share(&complained, &delivered, &["tenant"]),
                 "{{tenant}}",
-                "Complaints per delivered message, over an hour. Above 0.1 %, providers \
-                 distrust a sender. Above 0.3 %, they refuse its mail.",
+                "Over an hour, among all deliveries. The complaint rate is higher, because it \
+                 leaves out providers that report no complaints: see `postrider reputation`.",
             )
             .thresholds(COMPLAINT_RATE),
             Panel::lines(

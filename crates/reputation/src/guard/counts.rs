@@ -3,12 +3,11 @@
 use std::fmt;
 use std::ops::AddAssign;
 
+use model::Provider;
 use serde::{Deserialize, Serialize};
 
 use crate::{Line, Standing};
 
-/// The providers that have no feedback loop for single messages.
-const SILENT_PROVIDERS: [&str; 3] = ["google", "icloud", "microsoft365"];
 /// The providers whose rules for bulk senders are checked.
 const STRICT_PROVIDERS: [&str; 4] = ["google", "yahoo", "outlook", "microsoft365"];
 
@@ -69,7 +68,7 @@ impl Counts {
         };
         let is_delivered = matches!(outcome, Delivered | DeliveredWithoutTls);
         let (is_plain, is_complaint) = (outcome == DeliveredWithoutTls, outcome == Complaint);
-        let is_silent = SILENT_PROVIDERS.contains(&provider);
+        let is_silent = Provider::WITHOUT_FEEDBACK.contains(&provider);
         Self {
             tried: (is_delivered || matches!(outcome, Refused | DeadAddress)).into(),
             answered: (attempt == 1).into(),

@@ -23,7 +23,7 @@ pub struct ReputationArgs {
     #[arg(long, default_value = "", value_name = "NAME")]
     tenant: String,
 
-    /// Explain every check. Default: only those that have failed.
+    /// Explain every check. Default: only those that have failed, or are near their limit.
     #[arg(long)]
     all: bool,
 
@@ -72,7 +72,9 @@ impl ReputationArgs {
         }
         let senders = senders(found);
         page.table(&overview(&senders)).text("");
-        let is_shown = |check: &&ReputationCheck| self.all || check.result() == CheckResult::Failed;
+        let is_shown = |check: &&ReputationCheck| {
+            self.all || matches!(check.result(), CheckResult::Failed | CheckResult::NearLimit)
+        };
         for sender in &senders {
             let checks: Vec<_> = sender.checks.iter().filter(is_shown).collect();
             if !checks.is_empty() {
@@ -164,14 +166,16 @@ fn summary(checks: &[ReputationCheck]) -> Cell {
     };
     let [failed, unknown, passed] =
         [CheckResult::Failed, CheckResult::Unknown, CheckResult::Passed].map(with);
-    let named = [("failed", &failed), ("unknown", &unknown)].into_iter();
+    let near = with(CheckResult::NearLimit);
+    let named = [("failed", &failed), ("near the limit", &near), ("unknown", &unknown)].into_iter();
     let named = named.filter(|(_, checks)| !checks.is_empty());
     let mut parts: Vec<String> =
         named.map(|(word, checks)| format!("{word}: {}", checks.join(", "))).collect();
     parts.extend((!passed.is_empty()).then(|| format!("{} ok", passed.len())));
-    match failed.is_empty() {
-        true => Cell::new(parts.join("; ")),
-        false => Cell::toned(Tone::Bad, parts.join("; ")),
+    match (failed.len(), near.len()) {
+        (0, 0) => Cell::new(parts.join("; ")),
+        (0, _) => Cell::toned(Tone::Warning, parts.join("; ")),
+        _ => Cell::toned(Tone::Bad, parts.join("; ")),
     }
 }
 
@@ -183,6 +187,7 @@ fn details(checks: &[&ReputationCheck]) -> Table {
         let result = match check.result() {
             CheckResult::Passed => Cell::toned(Tone::Good, "ok"),
             CheckResult::Failed => Cell::toned(Tone::Bad, "failed"),
+            CheckResult::NearLimit => Cell::toned(Tone::Warning, "near the limit"),
             CheckResult::Unknown | CheckResult::Unspecified => Cell::new("unknown"),
         };
         table.row([Cell::new(&check.check), result, Cell::new(&check.found)]);

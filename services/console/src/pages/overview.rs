@@ -2,14 +2,14 @@
 
 use api::v1::{
     Counts, Dimension, GetReputationRequest, GuardPolicy, ListDomainsRequest, ListKeysRequest,
-    Scope, SearchRequest, StatisticsRow, TenantReputation,
+    Scope, SearchRequest, Share, StatisticsRow, TenantReputation,
 };
 use tonic::Status;
 
 use super::{Answer, Outcome, domains, first_command, keys, messages, queue, reputation};
 use crate::problem;
 use crate::query::term;
-use crate::report::{Report, ended, log_warnings, no_mail};
+use crate::report::{Report, log_warnings, no_mail};
 use crate::view::Column::{Main, Number, Prose};
 use crate::view::{
     Card, Chart, Html, Page, Table, Tone, Unit, badge, button, columns, link, meter, number,
@@ -72,23 +72,28 @@ async fn has_sent(visit: &Visit) -> Result<bool, Status> {
 }
 
 fn rates(report: &Report<'_>, rows: &[StatisticsRow], policy: &GuardPolicy) -> Html {
-    let share = |part: u64, whole: u64| vec![100.0 * part as f64 / whole.max(1) as f64];
+    let share = |share: Option<Share>| {
+        let Share { part, whole } = share.unwrap_or_default();
+        vec![100.0 * part as f64 / whole.max(1) as f64]
+    };
     let bounces = Chart {
         unit: Unit::Percent,
         series: vec![("Bounced", Tone::Info)],
-        bars: report.bars(rows, "bounced", |counts| share(counts.bounced, ended(counts))),
-        limit: policy.dead_address_percent,
+        bars: report.bars(rows, "bounced", |counts| share(counts.bounce_rate)),
+        limit: None,
     };
     let complaints = Chart {
         unit: Unit::Percent,
         series: vec![("Complaints", Tone::Info)],
-        bars: report.bars(rows, "complained", |counts| share(counts.complained, counts.delivered)),
+        bars: report.bars(rows, "complained", |counts| share(counts.complaint_rate)),
         limit: policy.complaint_percent,
     };
     columns(
-        Card::new("Bounce rate").note("Only dead addresses count against the limit.").with(bounces),
+        Card::new("Bounce rate")
+            .note("All bounces. Reputation shows the dead addresses among them.")
+            .with(bounces),
         Card::new("Complaint rate")
-            .note("Delivered mail that was reported as spam.")
+            .note("Without mail to Gmail, iCloud and Microsoft 365, which report none.")
             .with(complaints),
     )
 }

@@ -128,6 +128,7 @@ fn limit(row: &TopRow) -> Html {
         Limit::Unspecified if row.waiting > 0 => (Tone::Neutral, "Its turn in a worker"),
         Limit::Unspecified => return muted("Nothing"),
         Limit::Time => (Tone::Neutral, "Scheduled for later"),
+        Limit::Deferred => (Tone::Warning, "Waiting for a retry"),
         Limit::Rate => (Tone::Warning, "Our rate limit"),
         Limit::Connections => (Tone::Warning, "Our connection limit"),
         Limit::LearnedRate => (Tone::Warning, "The learned rate"),

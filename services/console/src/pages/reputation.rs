@@ -2,7 +2,7 @@
 
 use api::v1::{
     BlocklistResult, CheckResult, GetBlocklistStatusRequest, GetReputationRequest, GuardFinding,
-    Listing, ReputationCheck, SendingResults,
+    Listing, ReputationCheck, SendingResults, Share,
 };
 
 use super::{Outcome, next_page, queue};
@@ -76,6 +76,9 @@ fn standing(name: Html, results: Option<SendingResults>, checks: &[ReputationChe
     let results = results.unwrap_or_default();
     let with = |result| checks.iter().filter(|check| check.result() == result).count() as u64;
     let (verdict, open) = match (with(CheckResult::Failed), with(CheckResult::Passed)) {
+        (0, _) if with(CheckResult::NearLimit) > 0 => {
+            (badge(Tone::Warning, "Near the limit"), "open")
+        }
         (0, 0) => (badge(Tone::Neutral, "Not known yet"), ""),
         (0, passed) if passed == checks.len() as u64 => {
             (badge(Tone::Good, "All checks passed"), "")
@@ -83,14 +86,18 @@ fn standing(name: Html, results: Option<SendingResults>, checks: &[ReputationChe
         (0, _) => (badge(Tone::Neutral, "No check failed"), ""),
         (failed, _) => (badge(Tone::Bad, &format!("{} failed", count(failed, "check"))), "open"),
     };
+    let rate = |share: Option<Share>| {
+        let Share { part, whole } = share.unwrap_or_default();
+        percent(part, whole)
+    };
     let rows = checks.iter().map(|it| check(&it.check, it.result(), &it.found, &it.remedy));
     html!(
         r#"<details class="standing" {}><summary>{}{}{}{}<div>{}</div></summary>{}</details>"#,
         open,
         name,
         stack(number(results.tried), "tried"),
-        stack(percent(results.dead_addresses, results.tried), "dead addresses"),
-        stack(percent(results.complaints, results.delivered_with_feedback), "complaints"),
+        stack(rate(results.dead_address_rate), "dead addresses"),
+        stack(rate(results.complaint_rate), "complaints"),
         verdict,
         Table::new(&CHECK_COLUMNS, rows)
     )

@@ -20,7 +20,7 @@ impl Tone {
         match name {
             "Delivered" | "Verified" | "Active" | "Passed" | "OK" | "Gone" | "Safe" => Self::Good,
             "Queued" | "Accepted" | "Opened" | "Clicked" => Self::Info,
-            "Deferred" | "Pending" | "Missing" | "Check others" => Self::Warning,
+            "Deferred" | "Pending" | "Missing" | "Check others" | "Near limit" => Self::Warning,
             "Bounced" | "Expired" | "Quarantined" | "Complained" | "Degraded" | "Failing"
             | "Failed" | "Wrong" | "Not safe" => Self::Bad,
             _ => Self::Neutral,

@@ -9,6 +9,7 @@ use model::Class;
 use prost::Message;
 
 use super::requests::page_token;
+use crate::answer::share;
 use crate::messages::MAX_PAGE_BYTES;
 
 /// A page of at most `page_size` of the results. If there are more, it has a token.
@@ -148,13 +149,25 @@ fn counts(counts: &Counts) -> v1::Counts {
         within_seconds: if *bound == u32::MAX { 0 } else { *bound },
         recipients: *recipients,
     });
+    let bounced = of(State::Bounced) + of(State::BouncedLate);
+    let ended = of(State::Delivered) + bounced + of(State::Expired);
+    // The guard's definition, so that the statistics and the reputation have the same rate.
+    let feedback = reputation::guard::Counts {
+        delivered: of(State::Delivered) + of(State::BouncedLate),
+        delivered_silently: counts.delivered_silently,
+        complaints: counts.complained,
+        unexpected_complaints: counts.unexpected_complaints,
+        ..Default::default()
+    };
     v1::Counts {
+        bounce_rate: Some(v1::Share { part: bounced, whole: ended }),
+        complaint_rate: Some(share::to_wire(feedback.complaint_share())),
         recipients,
         accepted: recipients - of(State::NotQueued),
         queued: of(State::Queued),
         deferred: of(State::Deferred),
         delivered: of(State::Delivered),
-        bounced: of(State::Bounced) + of(State::BouncedLate),
+        bounced,
         expired: of(State::Expired),
         quarantined: of(State::Quarantined),
         cancelled: of(State::Cancelled),

@@ -294,7 +294,7 @@ impl Case<'_> {
                 format!("A connection to {name}. None is open yet."),
                 "Ask again in a few seconds.".to_owned(),
             ),
-            Limit::Unspecified | Limit::NoWorker | Limit::Suspended | Limit::Time | Limit::SendingDomain => (
+            Limit::Unspecified | Limit::NoWorker | Limit::Suspended | Limit::Time | Limit::Deferred | Limit::SendingDomain => (
                 format!("Its turn: earlier mail for {name} is sent first."),
                 self.backlog_remedy().to_owned(),
             ),

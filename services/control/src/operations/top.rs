@@ -29,8 +29,12 @@ pub(super) struct TopQuery {
 #[derive(Clone, Copy, Default)]
 struct Sum<'a> {
     waiting: u64,
-    /// The part of `waiting` that waits for its `send_at` or for a retry.
+    /// The part of `waiting` that waits for its `send_at`.
     scheduled: u64,
+    /// The part of `waiting` that waits for another attempt.
+    retried: u64,
+    /// The last failure of a domain whose provider is unknown.
+    failure: Option<&'a str>,
     /// The part of `waiting` that is suspended.
     suspended: u64,
     oldest: Option<Timestamp>,
@@ -58,7 +62,8 @@ impl<'a> Sum<'a> {
     fn of_waiting(waiting: &Waiting, suspension: Option<&'a Arc<Order>>) -> Self {
         Self {
             waiting: waiting.jobs,
-            scheduled: if waiting.state == State::InLine { 0 } else { waiting.jobs },
+            scheduled: if waiting.state == State::Scheduled { waiting.jobs } else { 0 },
+            retried: if waiting.state == State::Deferred { waiting.jobs } else { 0 },
             suspended: suspension.map_or(0, |_| waiting.jobs),
             oldest: Some(waiting.oldest),
             suspension,
@@ -69,6 +74,8 @@ impl<'a> Sum<'a> {
     fn add(&mut self, other: &Sum<'a>) {
         self.waiting += other.waiting;
         self.scheduled += other.scheduled;
+        self.retried += other.retried;
+        self.failure = self.failure.or(other.failure);
         self.suspended += other.suspended;
         self.oldest = self.oldest.into_iter().chain(other.oldest).min();
         self.sent += other.sent;
@@ -112,15 +119,21 @@ impl TopQuery {
         let provider_of = |domain: &str| providers.get(domain).copied().unwrap_or_default();
         let suspensions = Suspensions::new(&self.suspensions);
         let traffic = snapshot.reports.traffic.iter();
-        let traffic = traffic.map(|row| (&*row.tenant, &*row.domain, Sum::of_traffic(row)));
+        let failed = traffic.clone().filter(|row| !row.failure.is_empty());
+        let failures: HashMap<&str, &str> =
+            failed.map(|row| (&*row.domain, &*row.failure)).collect();
+        let traffic = traffic.map(|row| {
+            let provider = attempted_at(row).unwrap_or_else(|| provider_of(&row.domain));
+            (&*row.tenant, &*row.domain, provider, Sum::of_traffic(row))
+        });
         let waiting = snapshot.count.waiting.iter().map(|waiting| {
-            let mail = &waiting.mail;
-            let suspension = suspensions.of(waiting, provider_of(&mail.domain));
-            (&*mail.tenant, &*mail.domain, Sum::of_waiting(waiting, suspension))
+            let (mail, provider) = (&waiting.mail, provider_of(&waiting.mail.domain));
+            let sum = Sum::of_waiting(waiting, suspensions.of(waiting, provider));
+            let failure = failures.get(&*mail.domain).copied();
+            (&*mail.tenant, &*mail.domain, provider, Sum { failure, ..sum })
         });
         let mut parts: HashMap<(&str, &str), Sum<'_>> = HashMap::new();
-        for (tenant, domain, sum) in traffic.chain(waiting) {
-            let provider = provider_of(domain);
+        for (tenant, domain, provider, sum) in traffic.chain(waiting) {
             let name = match self.by {
                 Grouping::Tenant => tenant,
                 Grouping::Unspecified | Grouping::Provider if !provider.is_empty() => provider,
@@ -171,6 +184,7 @@ impl TopQuery {
             detail: match limit {
                 Limit::CircuitBreaker
                 | Limit::Provider
+                | Limit::Deferred
                 | Limit::Suspended
                 | Limit::Source
                 | Limit::NoConnection
@@ -218,6 +232,11 @@ pub(super) fn providers(snapshot: &Snapshot) -> Vec<TopRow> {
     query.answer(snapshot).rows
 }
 
+/// Where the attempts of `row` went. Other mail for its domain may go elsewhere, such as to a relay.
+fn attempted_at(row: &Traffic) -> Option<&str> {
+    Some(&*row.attempted_at).filter(|name| !name.is_empty())
+}
+
 /// The limit on the mail of a row, most of which goes to `provider`.
 fn limit(
     snapshot: &Snapshot,
@@ -227,13 +246,16 @@ fn limit(
     if sum.waiting == 0 {
         return (Limit::Unspecified, String::new());
     }
-    let nothing = match sum.scheduled > sum.waiting / 2 {
-        true => (Limit::Time, String::new()),
-        false => (Limit::Unspecified, String::new()),
-    };
     if snapshot.reports.workers + snapshot.reports.silent == 0 {
         return (Limit::NoWorker, String::new());
     }
+    let failure = sum.failure.or(provider.map(|provider| &*provider.failure));
+    let nothing = match (sum.scheduled + sum.retried > sum.waiting / 2, sum.scheduled > sum.retried)
+    {
+        (false, _) => (Limit::Unspecified, String::new()),
+        (true, true) => (Limit::Time, String::new()),
+        (true, false) => (Limit::Deferred, failure.unwrap_or_default().to_owned()),
+    };
     let Some(provider) = provider else {
         return nothing;
     };
@@ -262,7 +284,8 @@ fn domain_limit(
     provider: Option<&ProviderTraffic>,
     tenant: Option<&str>,
 ) -> Option<(Limit, String)> {
-    let is_vague = matches!(limit, Limit::Unspecified | Limit::Time | Limit::Provider);
+    let is_vague =
+        matches!(limit, Limit::Unspecified | Limit::Time | Limit::Deferred | Limit::Provider);
     let domain = limited_domain(provider.filter(|_| is_vague)?, tenant)?;
     Some((Limit::SendingDomain, domain.to_owned()))
 }

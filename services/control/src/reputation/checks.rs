@@ -7,6 +7,8 @@ use model::{DnsPart, DomainState, SendingDomain};
 use reputation::guard::{Counts, Share};
 use reputation::{Line, Standing};
 
+use crate::answer::share;
+
 const NOTHING_DELIVERED: &str = "no mail was delivered in the last 7 days";
 
 pub(super) fn passed(check: &str, found: impl ToString) -> ReputationCheck {
@@ -38,6 +40,8 @@ pub(super) fn results(counts: &Counts) -> SendingResults {
         complaints: counts.complaints,
         delivered_with_feedback: counts.complaint_share().messages,
         delivered_without_tls: counts.without_tls,
+        dead_address_rate: Some(share::to_wire(counts.dead_share())),
+        complaint_rate: Some(share::to_wire(counts.complaint_share())),
     }
 }
 
@@ -96,11 +100,11 @@ fn against(
     (line, limit): (Line, &str),
     remedy: &str,
 ) -> ReputationCheck {
+    let near = |found| graded(check, CheckResult::NearLimit, found, remedy);
     match share.against(line) {
-        Standing::Below => passed(check, share),
-        Standing::Unclear => {
-            unknown(check, format!("{share}: above {limit}, but that may be chance"), remedy)
-        }
+        Standing::Below if share.against(line.near()) == Standing::Below => passed(check, share),
+        Standing::Below => near(format!("{share}: the limit is {limit}")),
+        Standing::Unclear => near(format!("{share}: above {limit}, but that may be chance")),
         Standing::Above => failed(check, format!("{share}: above {limit}"), remedy),
     }
 }
@@ -150,7 +154,7 @@ pub(super) fn one_click(domain: &SendingDomain, has_page: bool) -> ReputationChe
 
 #[cfg(test)]
 mod tests {
-    use CheckResult::{Failed, Passed, Unknown};
+    use CheckResult::{Failed, NearLimit, Passed, Unknown};
     use model::Timestamp;
     use reputation::guard::Outcome;
 
@@ -170,10 +174,19 @@ mod tests {
             [Passed, Unknown, Passed]
         );
         assert_eq!(grades(Outcome::Complaint, "yahoo", 2), [Passed; 3]);
-        assert_eq!(grades(Outcome::Complaint, "yahoo", 2), [Passed, Unknown, Passed]);
+        assert_eq!(grades(Outcome::Complaint, "yahoo", 1), [Passed, NearLimit, Passed]);
+        assert_eq!(grades(Outcome::Complaint, "yahoo", 1), [Passed, NearLimit, Passed]);
         assert_eq!(grades(Outcome::Complaint, "yahoo", 9), [Passed, Failed, Passed]);
         assert_eq!(grades(Outcome::DeadAddress, "yahoo", 200), [Passed, Failed, Failed]);
         assert_eq!(grades(Outcome::DeliveredWithoutTls, "google", 1), [Failed; 3]);
+    }
+
+    #[test]
+    fn a_rate_has_the_figures_of_its_check() {
+        let counts = Counts { tried: 29, answered: 49, dead_addresses: 2, ..Counts::default() };
+        let rate = results(&counts).dead_address_rate.unwrap();
+        let figures = format!("{} of {} ", rate.part, rate.whole);
+        assert!(dead_addresses(&counts).found.starts_with(&figures), "{figures}");
     }
 
     #[test]

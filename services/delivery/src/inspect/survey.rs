@@ -11,7 +11,7 @@ use throttle::Scope;
 
 use crate::job::duplicates::Wait;
 use crate::metrics::Tally;
-use crate::settle::traffic::{Counts, LastAttempts};
+use crate::settle::traffic::{Counts, Key, LastAttempts};
 use crate::site::Site;
 
 /// Rows in one part of an answer: far below the megabyte that a NATS message may have, however long the names are.
@@ -23,13 +23,16 @@ pub(super) struct Survey {
     /// The provider of each domain.
     domain_providers: HashMap<Domain, Provider>,
     providers: HashMap<Provider, ProviderRow>,
+    /// The last failure of each domain whose provider is unknown.
+    unrouted: Vec<(Domain, String)>,
 }
 
 #[derive(Default)]
 struct Row {
     /// The number of jobs in progress, and since when the oldest waits, by class and whether they were attempted.
     held: HashMap<(Class, bool), (u64, Timestamp)>,
-    counts: Counts,
+    /// The attempts of the last minute, by where they went.
+    counts: Vec<(Option<Provider>, Counts)>,
 }
 
 /// Totals over a provider's sites. `limit` comes from the site with the most waiting jobs.
@@ -86,8 +89,13 @@ impl Survey {
         (*jobs, *oldest) = (*jobs + 1, since.min(*oldest));
     }
 
-    pub(super) fn add_counts(&mut self, key: (Tenant, Domain), counts: Counts) {
-        self.rows.entry(key).or_default().counts = counts;
+    pub(super) fn add_counts(&mut self, (tenant, domain, provider): Key, counts: Counts) {
+        self.rows.entry((tenant, domain)).or_default().counts.push((provider, counts));
+    }
+
+    /// Records why the last attempt for `domain` failed before its provider was known.
+    pub(super) fn add_unrouted(&mut self, domain: Domain, last: LastAttempts) {
+        self.unrouted.extend(last.failure.map(|failure| (domain, failure.text)));
     }
 
     /// Drops the rows of all other domains.
@@ -124,8 +132,13 @@ impl Survey {
             provider: provider.to_string(),
             ..Traffic::default()
         });
-        let traffic: Vec<Traffic> =
-            self.rows.iter().map(|row| self.row(row)).chain(others).collect();
+        let unrouted = self.unrouted.iter().map(|(domain, failure)| Traffic {
+            domain: domain.to_string(),
+            failure: failure.clone(),
+            ..Traffic::default()
+        });
+        let traffic = self.rows.iter().flat_map(|row| self.traffic(row));
+        let traffic: Vec<Traffic> = traffic.chain(others).chain(unrouted).collect();
         let providers: Vec<ProviderTraffic> =
             self.providers.iter().map(|row| provider_row(row, tally)).collect();
         let traffic = traffic
@@ -139,7 +152,8 @@ impl Survey {
         parts.map(|part| part.encode_to_vec().into()).collect()
     }
 
-    fn row(&self, ((tenant, domain), row): (&(Tenant, Domain), &Row)) -> Traffic {
+    /// One entry for each provider that attempts went to, and one for the jobs in progress.
+    fn traffic(&self, ((tenant, domain), row): (&(Tenant, Domain), &Row)) -> Vec<Traffic> {
         let provider = self.domain_providers.get(domain);
         let held = row.held.iter().map(|((class, was_attempted), (jobs, oldest))| HeldMail {
             was_attempted: *was_attempted,
@@ -147,15 +161,21 @@ impl Survey {
             jobs: *jobs,
             oldest: Some(api::timestamp_to_wire(*oldest)),
         });
-        Traffic {
+        let mail = Traffic {
             tenant: tenant.to_string(),
             domain: domain.to_string(),
             provider: provider.map(ToString::to_string).unwrap_or_default(),
-            sent: row.counts.sent,
-            deferred: row.counts.deferred,
-            bounced: row.counts.bounced,
-            held: held.collect(),
-        }
+            ..Traffic::default()
+        };
+        let attempts = row.counts.iter().map(|(provider, counts)| Traffic {
+            attempted_at: provider.as_ref().map(ToString::to_string).unwrap_or_default(),
+            sent: counts.sent,
+            deferred: counts.deferred,
+            bounced: counts.bounced,
+            ..mail.clone()
+        });
+        let held = (!row.held.is_empty()).then(|| Traffic { held: held.collect(), ..mail.clone() });
+        attempts.chain(held).collect()
     }
 }
 

@@ -21,11 +21,14 @@ const RETENTION: Duration = Duration::from_secs(12 * 3600);
 /// The capacity of each cache.
 const MAX_ENTRIES: u64 = 50_000;
 
+/// A tenant, a domain, and the provider or relay that attempts went to, if they reached one.
+pub(crate) type Key = (Tenant, Domain, Option<Provider>);
+
 /// The recent results of a worker.
 #[derive(Debug)]
 pub(crate) struct Traffic {
     since: Instant,
-    minutes: Cache<(Tenant, Domain), Arc<Mutex<Minute>>>,
+    minutes: Cache<Key, Arc<Mutex<Minute>>>,
     attempts: Cache<Domain, Arc<Mutex<LastAttempts>>>,
 }
 
@@ -80,7 +83,8 @@ impl Traffic {
             _ => return,
         }
         let domain = event.recipient.domain();
-        let key = (event.tenant.clone(), domain.clone());
+        let provider = event.hop.as_ref().map(|hop| hop.provider.clone());
+        let key = (event.tenant.clone(), domain.clone(), provider);
         let minute = self.minutes.get_with(key, Arc::default);
         minute.lock().add(self.bucket(), counts);
         if event.kind == EventKind::Bounced {
@@ -94,8 +98,8 @@ impl Traffic {
         }
     }
 
-    /// What happened in the last minute, by tenant and domain.
-    pub(crate) fn last_minute(&self) -> Vec<((Tenant, Domain), Counts)> {
+    /// What happened in the last minute.
+    pub(crate) fn last_minute(&self) -> Vec<(Key, Counts)> {
         let bucket = self.bucket();
         let all = self.minutes.iter();
         all.map(|(key, minute)| ((*key).clone(), minute.lock().sum(bucket))).collect()

@@ -66,6 +66,7 @@ fn table(sources: &[CheckSourceResponse]) -> Table {
             let result = match finding.result() {
                 CheckResult::Passed => Cell::toned(Tone::Good, "ok"),
                 CheckResult::Failed => Cell::toned(Tone::Bad, "failed"),
+                CheckResult::NearLimit => Cell::toned(Tone::Warning, "near the limit"),
                 CheckResult::Unknown | CheckResult::Unspecified => Cell::new("unknown"),
             };
             let (name, check) = (Cell::new(&source.source), Cell::new(&finding.check));

@@ -8,7 +8,7 @@ use api::v1::Limit;
 use model::{Class, Order};
 use telemetry::OTHER;
 
-use super::{Sum, domain_limit, limit};
+use super::{Sum, attempted_at, domain_limit, limit};
 use crate::metrics::WaitingSeries;
 use crate::operations::snapshots::Snapshot;
 use crate::operations::waiting::{State, Suspensions};
@@ -31,7 +31,7 @@ impl Snapshot {
             let reason = match (waiting.state, suspensions.of(waiting, name)) {
                 (State::Scheduled, _) => reason(Limit::Time),
                 (_, Some(_)) => reason(Limit::Suspended),
-                (State::Deferred, None) => "deferred".to_owned(),
+                (State::Deferred, None) => reason(Limit::Deferred),
                 (State::InLine | State::Held, None) => {
                     let mut sum = attempts.get(name).copied().unwrap_or_default();
                     sum.add(&Sum::of_waiting(waiting, None));
@@ -75,7 +75,8 @@ impl Snapshot {
     fn attempts(&self) -> HashMap<&str, Sum<'_>> {
         let mut providers: HashMap<&str, Sum<'_>> = HashMap::new();
         for row in &self.reports.traffic {
-            providers.entry(&row.provider).or_default().add(&Sum::of_traffic(row));
+            let provider = attempted_at(row).unwrap_or(&row.provider);
+            providers.entry(provider).or_default().add(&Sum::of_traffic(row));
         }
         providers
     }

@@ -140,6 +140,30 @@ fn a_providers_row_has_all_its_domains_and_its_limit() {
 }
 
 #[test]
+fn only_mail_with_a_send_time_is_scheduled() {
+    let mut found = snapshot();
+    found.count.waiting = vec![
+        waiting("acme", "a.example", "", State::Scheduled, 3),
+        waiting("acme", "b.example", "", State::Deferred, 2),
+    ];
+    let failure = "DNS does not answer".to_owned();
+    found.reports.traffic = vec![Traffic { failure, ..traffic("", "b.example", "", [0; 2]) }];
+    let expected =
+        ["a.example [3, 0, 0] TIME ", "b.example [2, 0, 0] DEFERRED DNS does not answer"];
+    assert_eq!(rows(&found, Grouping::Provider, None), expected);
+}
+
+#[test]
+fn mail_is_counted_where_its_attempt_went() {
+    let mut found = snapshot();
+    found.count.waiting = vec![waiting("globex", "gmail.com", "", State::InLine, 1)];
+    let direct = traffic("acme", "gmail.com", "relay", [30, 0]);
+    found.reports.traffic = vec![Traffic { attempted_at: "google".into(), ..direct }];
+    let expected = ["relay [1, 0, 0] UNSPECIFIED ", "google [0, 30, 0] UNSPECIFIED "];
+    assert_eq!(rows(&found, Grouping::Provider, None), expected);
+}
+
+#[test]
 fn a_tenant_sees_only_its_own_mail() {
     let found = snapshot();
     let of_acme = [

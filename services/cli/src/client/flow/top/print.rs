@@ -88,6 +88,7 @@ fn table(name: &'static str, rows: &[TopRow], now: Timestamp) -> Table {
             Limit::LearnedRate | Limit::LearnedConnections | Limit::Cap | Limit::SendingDomain => {
                 Tone::Warning
             }
+            Limit::Deferred => Tone::Warning,
             Limit::Paused => Tone::Bad,
             Limit::CircuitBreaker | Limit::Provider | Limit::NoWorker | Limit::Source => Tone::Bad,
             Limit::NoConnection | Limit::SilentServer => Tone::Bad,
@@ -145,6 +146,7 @@ fn limit(row: &TopRow, now: Timestamp) -> String {
         Limit::Provider => with("deferred by the provider"),
         Limit::Source => with("no source works"),
         Limit::Suspended => with("suspended"),
+        Limit::Deferred => with("waiting for a retry"),
         Limit::Time => "scheduled for later".to_owned(),
         Limit::NoWorker => "no worker is running; start `postrider delivery`".to_owned(),
     }
