@@ -21,6 +21,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut config = tonic_prost_build::Config::new();
     // The module `json` finds a message's descriptor by its name.
     config.enable_type_names();
+    // Few events have one, and it would make all of them larger.
+    config.boxed(".postrider.v1.Event.problem");
     let all = protox::compile(public.iter().chain(&internal), [root])?;
     tonic_prost_build::configure()
         .bytes(".")

@@ -1,6 +1,9 @@
 # Postrider's own configuration, with the keys of its configuration file (docs/config.md). The chart fills in what depends on the cluster,
 # such as ports and the addresses of NATS and Redis.
 config: {}
+  # notices:
+  #   contacts: [ops@shop.example]     # get a mail when a problem begins or ends (docs/notices.md)
+  #   from: postrider@shop.example
   # ingest:
   #   api_keys:
   #     - { tenant: acme, key_sha256: "the 64 digits of: printf %s \"$KEY\" | sha256sum" }

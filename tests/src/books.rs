@@ -256,6 +256,8 @@ fn is_terminal(kind: EventKind) -> bool {
         | EventKind::DomainDegraded
         | EventKind::GuardPaused
         | EventKind::GuardWarned
+        | EventKind::ProblemBegan
+        | EventKind::ProblemEnded
         | EventKind::WarmUpChanged
         | EventKind::WebhookDisabled
         | EventKind::WebhookTest => false,

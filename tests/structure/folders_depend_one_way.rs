@@ -24,7 +24,8 @@ const INGEST: Arrows = &[
     ("audit",       "grpc"),
     ("smtp",        "config content certificate accept"),
     ("bounce_mail", "content accept"),
-    ("service",     "config metrics certificate accept grpc http audit smtp bounce_mail"),
+    ("own_mail",    "accept"),
+    ("service",     "config metrics certificate accept grpc http audit smtp bounce_mail own_mail"),
 ];
 
 #[rustfmt::skip]

@@ -6,6 +6,7 @@ pub mod caller;
 pub mod calls;
 pub mod keys;
 pub mod memory;
+pub mod own_mail;
 pub mod refusal;
 pub mod secret;
 
@@ -26,4 +27,6 @@ pub struct Access {
     pub memory: Arc<memory::Memory>,
     /// Whether the port accepts mail.
     pub health: ServiceHealth,
+    /// Sends mail that Postrider itself has written.
+    pub own_mail: own_mail::OwnMail,
 }

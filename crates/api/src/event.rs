@@ -61,6 +61,8 @@ pub fn kind_from_wire(number: i32) -> Option<EventKind> {
         | v1::EventKind::DomainDegraded
         | v1::EventKind::GuardPaused
         | v1::EventKind::GuardWarned
+        | v1::EventKind::ProblemBegan
+        | v1::EventKind::ProblemEnded
         | v1::EventKind::WarmUpChanged
         | v1::EventKind::WebhookDisabled
         | v1::EventKind::WebhookTest => None,
@@ -139,6 +141,7 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
         message: event.message.as_deref().map(summary_to_wire),
         webhook: String::new(),
         engagement: None,
+        problem: None,
     }
 }
 

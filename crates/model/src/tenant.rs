@@ -27,6 +27,19 @@ pub(crate) fn check_name(text: &str) -> Result<(), NameError> {
 pub struct Tenant(Arc<str>);
 
 impl Tenant {
+    /// The name of [`Self::operator`].
+    pub const OPERATOR: &str = "operator";
+
+    /// The tenant of the installation itself, which always exists. Its only mail is what Postrider writes (ADR 79).
+    pub fn operator() -> Self {
+        Self(Self::OPERATOR.into())
+    }
+
+    /// Whether this is [`Self::operator`].
+    pub fn is_operator(&self) -> bool {
+        self.as_str() == Self::OPERATOR
+    }
+
     /// The text of an id is a valid name: hexadecimal digits and hyphens.
     pub(crate) fn of_id(id: MessageId) -> Self {
         Self(id.to_string().into())

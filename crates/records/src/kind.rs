@@ -1,7 +1,7 @@
 //! Declares where each kind of record is stored, and how.
 
 use api::StoredWebhook;
-use api::internal::BlocklistRecord;
+use api::internal::{BlocklistRecord, NoticeLedger};
 use api::v1::TlsExemption;
 use bytes::Bytes;
 use model::{DirectoryRecord, Order};
@@ -46,6 +46,11 @@ pub trait Setting: Message + Default + 'static {
 /// The key is the recipients' domain.
 impl Setting for TlsExemption {
     const NAME: &'static str = "tls-exemption";
+}
+
+/// The key is `<channel>.<tenant>`.
+impl Setting for NoticeLedger {
+    const NAME: &'static str = "notices";
 }
 
 /// The stored form of a [`Setting`].

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status};
 
 use crate::domains::Domains;
 use crate::tenants::settings::{self, Features};
-use crate::tenants::{Remover, Tenants};
+use crate::tenants::{Remover, Tenants, contacts};
 
 /// Validates and authorises requests. [`Domains`], [`Tenants`] and [`Remover`] do the work.
 pub(crate) struct AdminService {
@@ -152,6 +152,9 @@ impl Admin for AdminService {
             .map_or(("", 0), |tenant| (tenant.name.as_str(), tenant.revision));
         let name = caller.one_tenant(name)?;
         let changes = settings::check(request, key.as_deref(), &self.features)?;
+        if key.is_some() {
+            contacts::check_own(&changes.values().contacts, &name, &self.tenants.directory)?;
+        }
         let mut tenant = self.tenants.change(&name, &changes, revision).await?;
         if key.is_some_and(|key| !key.scopes.contains(&model::Scope::Read)) {
             (tenant.quotas, tenant.keys, tenant.domains) = Default::default();

@@ -23,5 +23,6 @@ mod tls;
 mod webhooks;
 
 pub use domains::{DomainDeps, Publishing};
+pub use follow::notices::{NoticeSettings, SecretUrl};
 pub use service::{Deps, start};
 pub use suppressions::SuppressionDeps;

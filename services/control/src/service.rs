@@ -34,6 +34,7 @@ use tonic::service::Routes;
 
 use crate::admin::AdminService;
 use crate::domains::DomainDeps;
+use crate::follow::notices::{self, NoticeSettings};
 use crate::follow::{guard, timelines};
 use crate::limits::LimitsService;
 use crate::messages::MessagesService;
@@ -71,6 +72,8 @@ pub struct Deps {
     pub webhook_addresses: routing::Dialable,
     /// Whether bulk mail gets a link for one-click unsubscribe.
     pub has_unsubscribe_page: bool,
+    /// Where the operator is told of problems.
+    pub notices: NoticeSettings,
     /// The longest that a message may be in the queue.
     pub longest_stay: Duration,
     /// The registry for its metrics.
@@ -84,7 +87,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let erasures;
     (erasures, deps.history) = follow_erasures(&deps.records, deps.history.clone()).await;
     let Deps { queue, records, history, clock, metrics, .. } = &deps;
-    let Access { directory, keys, memory, health } = access;
+    let Access { directory, keys, memory, health, .. } = access;
     let feed = Feed::new(queue, erasures.clone(), directory.clone());
     let leader = Leader::start(records, "control", clock, tasks).await;
     let domains = domains::start(
@@ -115,6 +118,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let until = tasks.shutdown().clone();
     tasks.keep_draining("project timelines", timelines::run(feed.clone(), history.clone(), until));
     guard::start(records, directory, leader.clone(), deps.log.clone(), clock, tasks).await;
+    notices::start(deps.notices.clone(), records, access, &leader, clock, tasks).await;
     let warm_ups = records.follow().await;
     let warm_ups =
         WarmUpService::start(queue, warm_ups, directory.clone(), leader, clock, metrics, tasks);

@@ -1,7 +1,9 @@
 //! Adds, changes and lists tenants in the directory.
 //!
-//! A tenant also exists if it has an API key or an SMTP network in the configuration, or a domain.
+//! A tenant also exists if it has an API key or an SMTP network in the configuration, or a domain. The tenant
+//! `operator` always exists.
 
+pub(crate) mod contacts;
 mod removal;
 pub(crate) mod settings;
 pub(crate) mod tracking;
@@ -134,7 +136,8 @@ impl Tenants {
 
     /// Refuses an unknown tenant, which is usually a typo.
     pub(crate) fn check_exists(&self, name: &Tenant) -> Result<(), Status> {
-        let is_known = self.directory.get(&tenant_key(name)).is_some()
+        let is_known = name.is_operator()
+            || self.directory.get(&tenant_key(name)).is_some()
             || self.directory.has_any(&domain_prefix(Some(name)))
             || self.directory.has_any(&api_key_prefix(Some(name)))
             || self.configured_keys(name).next().is_some()

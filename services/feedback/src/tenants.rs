@@ -79,6 +79,7 @@ impl Tenants {
         let tenants = self.directory.list(&tenant_prefix());
         let keys = domains.iter().chain(&tenants).map(|(key, _)| key);
         let names = keys.filter_map(|key| key.split('.').nth(1)?.parse().ok());
+        let names = names.chain([Tenant::operator()]);
         let records = domains.iter().flat_map(|(_, record)| &record.value);
         let domains = records.filter_map(|record| record.domain());
         let return_paths = domains.clone().map(|domain| domain.return_path());

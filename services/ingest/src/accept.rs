@@ -94,6 +94,7 @@ impl Acceptor {
         submission: &mut Submission,
     ) -> Result<SubmitResponse, Refusal> {
         self.readiness.check()?;
+        origin.check(tenant)?;
         let (mut draft, earlier) = self.check(tenant, request, &origin).await?;
         submission.set_class(draft.class);
         if earlier == EarlierCall::Accepted {
@@ -106,6 +107,7 @@ impl Acceptor {
                 (self.check_domains(&draft)?, self.quotas.charge_or_wait(&draft).await?)
             }
             Origin::BounceMail => (None, self.charge_bounce_mail(&draft).await?),
+            Origin::OwnMail => (None, None),
         };
         let submitted = draft.content.clone();
         draft.sends_bounce_mail = self.sends_bounce_mail(&draft, &origin);
@@ -119,7 +121,8 @@ impl Acceptor {
         };
         self.quotas.refund_refused(charge, &stored).await;
         let recipients = stored?;
-        if let Some(contents) = self.contents.as_ref().filter(|_| screened.needs_jobs()) {
+        let may_keep = screened.needs_jobs() && !origin.is_own_mail();
+        if let Some(contents) = self.contents.as_ref().filter(|_| may_keep) {
             contents.keep(&draft, &submitted);
         }
         for event in screened.missing_events(&draft) {
@@ -160,7 +163,7 @@ impl Acceptor {
         let request = match origin {
             Origin::Api => self.compute(tenant, request, with_options).await?,
             // An SMTP session has read the options already.
-            Origin::Smtp(_) | Origin::BounceMail => request,
+            Origin::Smtp(_) | Origin::BounceMail | Origin::OwnMail => request,
         };
         let request = separate_key(request, self.directory.removal(tenant));
         let (draft, repeated) = self.draft(tenant, request, now, today, origin).await?;

@@ -14,6 +14,7 @@
 //! - `certificate`: the TLS certificate of all listeners.
 //! - `audit`: records who has changed or exported what.
 //! - `bounce_mail`: notifies SMTP senders of messages that failed later.
+//! - `own_mail`: queues the mail that control has written, such as notices.
 //! - `service`: starts and stops everything, with [`config`] and [`metrics`].
 //!
 //! Invariant: a call succeeds only after the queue has acknowledged every job in the response.
@@ -27,9 +28,11 @@ mod content;
 mod grpc;
 mod http;
 pub mod metrics;
+mod own_mail;
 mod service;
 mod smtp;
 
 pub use certificate::check_certificate;
 pub use http::openapi;
+pub use own_mail::OwnSender;
 pub use service::{Deps, Ingest};

@@ -9,6 +9,7 @@ use std::time::Duration;
 use access::Access;
 use access::keys::Keys;
 use access::memory::Memory;
+use access::own_mail::{Letters, OwnMail};
 use anyhow::Context as _;
 use axum::Router;
 use model::Clock;
@@ -27,6 +28,7 @@ use crate::certificate::Certificate;
 use crate::config::Config;
 use crate::grpc::admission::Admission;
 use crate::grpc::connections;
+use crate::own_mail::{self, OwnSender};
 use crate::smtp::SmtpListeners;
 
 /// How long shutdown waits for pending writes to Redis.
@@ -46,6 +48,8 @@ pub struct Deps {
     pub clock: Arc<dyn Clock>,
     /// The address of tracked links and the keys that sign them, if the installation has one.
     pub links: Option<(tracking::BaseUrl, tracking::LinkKeys)>,
+    /// The From address of Postrider's own mail.
+    pub own_sender: OwnSender,
     /// The suppression list.
     pub suppressions: Suppressions,
     /// Reports whether the service accepts messages.
@@ -63,6 +67,7 @@ pub struct Ingest {
     listener: TcpListener,
     certificate: Option<Arc<Certificate>>,
     smtp: SmtpListeners,
+    own_mail: (OwnMail, Letters),
 }
 
 impl Ingest {
@@ -73,7 +78,7 @@ impl Ingest {
         let listener = TcpListener::bind(config.listen).await;
         let listener =
             listener.with_context(|| format!("listen on ingest.listen {}", config.listen))?;
-        Ok(Self { config, deps, listener, certificate, smtp })
+        Ok(Self { config, deps, listener, certificate, smtp, own_mail: OwnMail::channel() })
     }
 
     /// The address of the API.
@@ -99,17 +104,20 @@ impl Ingest {
             keys,
             memory: Arc::new(Memory::new(config.memory)),
             health: deps.health.clone(),
+            own_mail: self.own_mail.0.clone(),
         }
     }
 
     /// Serves mail, and the other calls of the API in `routes`, until the shutdown of `tasks`. Then finishes the open
     /// calls, and waits for `tasks`.
     pub async fn run(self, access: Access, routes: Routes, tasks: Tasks) -> anyhow::Result<()> {
-        let Self { config, deps, listener, certificate, smtp } = self;
+        let Self { config, deps, listener, certificate, smtp, own_mail: (_, letters) } = self;
         let drain_deadline = config.drain_deadline;
         let Services { routes, agent } =
             start_services(config.clone(), &access, routes, &deps, &tasks).await?;
         let Access { keys, memory, .. } = access;
+        tasks
+            .keep("queue own mail", own_mail::run(letters, deps.own_sender.clone(), agent.clone()));
         tasks.keep("keep time", deps.queue.keep_time());
         let tls = certificate.as_ref().map(|one| one.server(&["h2", "http/1.1"]));
         if let Some(certificate) = certificate {

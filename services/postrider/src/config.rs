@@ -5,6 +5,7 @@ mod health;
 mod log;
 mod message_log;
 mod nats;
+mod notices;
 mod own_lanes;
 mod redis;
 pub(crate) mod reference;
@@ -25,6 +26,7 @@ pub use self::log::{Log, RawLog};
 pub(crate) use self::message_log::MIN_LOG_BYTES;
 pub use self::message_log::RawMessageLog;
 pub use self::nats::{Nats, RawNats};
+pub use self::notices::{Notices, RawNotices};
 pub use self::own_lanes::RawOwnLanes;
 pub use self::redis::{RawRedis, Redis};
 pub use self::reference::{keys, list_keys, reference};
@@ -41,6 +43,8 @@ pub struct RawConfig {
     pub health: RawHealthPort,
     /// Metrics, traces and logs for a collector.
     pub telemetry: RawTelemetry,
+    /// Who is told of problems.
+    pub notices: RawNotices,
     /// The queue.
     pub nats: RawNats,
     /// Shared limits, completion records and timelines.
@@ -76,6 +80,8 @@ pub struct Config {
     pub health: HealthPort,
     /// Metrics, traces and logs for a collector.
     pub telemetry: Telemetry,
+    /// Who is told of problems.
+    pub notices: Notices,
     /// The queue.
     pub nats: Nats,
     /// Shared limits, completion records and timelines.
@@ -154,6 +160,7 @@ impl TryFrom<RawConfig> for Config {
         let log = keep(&mut faults, Log::try_from(raw.log));
         let health = keep(&mut faults, HealthPort::try_from(raw.health));
         let telemetry = keep(&mut faults, Telemetry::try_from(raw.telemetry));
+        let notices = keep(&mut faults, Notices::try_from(raw.notices));
         let nats = keep(&mut faults, Nats::try_from(raw.nats));
         let redis = keep(&mut faults, Redis::try_from(raw.redis));
         let message_log = keep(&mut faults, raw.message_log.validate());
@@ -171,6 +178,7 @@ impl TryFrom<RawConfig> for Config {
                 log: log?,
                 health: health?,
                 telemetry: telemetry?,
+                notices: notices?,
                 nats: nats?,
                 redis: redis?,
                 message_log: message_log?,

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use cli::print::{print, print_stderr, refused};
-use model::{Domain, Endpoint};
+use model::{Address, Domain, Endpoint};
 
 use self::answers::Answers;
 use self::machine::Machine;
@@ -36,6 +36,10 @@ pub(crate) struct InitArgs {
     /// The public IPv4 address of this machine.
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<Ipv4Addr>,
+
+    /// Your own address. It gets a mail when a problem begins or ends.
+    #[arg(long, value_name = "ADDRESS")]
+    contact: Option<Address>,
 
     /// Send all mail through this relay, such as smtp.example.com:587. Use it if outgoing port 25 is blocked.
     #[arg(long, value_name = "HOST:PORT")]

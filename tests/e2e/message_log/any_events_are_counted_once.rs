@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::{
-    Counts, DeliveryTimeCount, Dimension, Engagement, Event, EventBatch, EventKind, Interval,
+    Counts, DeliveryTimeCount, Dimension, Engagement, Event, EventBatch, EventKind, Hop, Interval,
     JobState, LogStatus, MessageSummary, Reply, SearchRequest, Share, StatisticsRequest,
 };
 use async_nats::jetstream;
@@ -50,6 +50,8 @@ async fn any_events_are_counted_once() -> anyhow::Result<()> {
     start_events(&mut cluster, "events").await?;
     caught_up(&api).await?;
     let delivered = later(&scheduled, EventKind::Delivered, "1:delivered", 40 * 24);
+    let hop = Some(Hop { provider: "google".into(), ..Hop::default() });
+    let delivered = Event { hop, ..delivered };
     publish(&stream, [early, &[delivered]].concat()).await?;
     publish(&stream, (0..CAMPAIGNS).map(of_globex).collect()).await?;
     stream.publish("ev.0", "no batch".into()).await?.await?;
@@ -200,7 +202,8 @@ async fn check(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
         Counts { complained: 1, opened: 1, opens: 2, clicked: 1, clicks: 2, ..delivered(1, 3600) };
     let expected = Counts { complaint_rate: Some(Share { part: 1, whole: 1 }), ..expected };
     assert_eq!(total(api, of("story")).await?, expected);
-    assert_eq!(total(api, of("scheduled")).await?, delivered(1, 1));
+    let without_feedback = Counts { complaint_rate: Some(Share::default()), ..delivered(1, 1) };
+    assert_eq!(total(api, of("scheduled")).await?, without_feedback);
     assert_eq!(total(api, of("ancient")).await?.recipients, 0);
     let folded = statistics(api, of("old")).await?.rows.into_iter();
     let folded = Vec::from_iter(folded.map(|row| (row.period, row.counts)));

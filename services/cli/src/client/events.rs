@@ -19,7 +19,7 @@ use crate::print::event::event_line;
 
 /// The kinds of a tenant's events. Webhooks get only these.
 pub(super) const TENANT_KINDS: &str = "accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, \
-    complained, unsubscribed, opened, clicked, domain_verified, domain_degraded, webhook_disabled, blocklist_listed, blocklist_delisted, guard_paused, guard_warned or audit";
+    complained, unsubscribed, opened, clicked, domain_verified, domain_degraded, webhook_disabled, blocklist_listed, blocklist_delisted, guard_paused, guard_warned, problem_began, problem_ended or audit";
 
 /// Flags of `events`.
 #[derive(Debug, Args)]
@@ -118,6 +118,9 @@ fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::i
                     class: event.class,
                     ..Selection::default()
                 }),
+                (EventKind::ProblemBegan | EventKind::ProblemEnded, _) => {
+                    event.problem.iter().map(|problem| problem.kind.as_str()).collect()
+                }
                 // Only one of them is set.
                 _ => format!("{}{}{}", event.recipient, event.domain, event.webhook),
             };

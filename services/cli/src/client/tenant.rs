@@ -76,6 +76,8 @@ enum TenantCommand {
     Subjects(SwitchArgs),
     /// Choose up to three tags that statistics are counted by. It applies to new mail.
     CountedTags(TagsArgs),
+    /// Choose who gets a mail when a problem of the tenant begins or ends. For the installation, name the tenant operator.
+    Contacts(ContactsArgs),
     /// Remove a tenant. Cancels its waiting mail, and erases its suppression list.
     Remove(RemoveArgs),
 }
@@ -131,6 +133,18 @@ struct TagsArgs {
 
     /// The names of the tags. Without any, no tag is counted.
     tags: Vec<String>,
+
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Args)]
+struct ContactsArgs {
+    /// The name of the tenant.
+    name: String,
+
+    /// Up to five addresses, which replace the earlier ones. Without any, the tenant has no contacts.
+    addresses: Vec<String>,
 
     #[command(flatten)]
     common: CommonArgs,
@@ -215,7 +229,9 @@ impl QuotaArgs {
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
 pub(crate) async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
-    use TenantCommand::{Add, BounceMail, Content, CountedTags, List, Quota, Remove, Subjects};
+    use TenantCommand::{
+        Add, BounceMail, Contacts, Content, CountedTags, List, Quota, Remove, Subjects,
+    };
     match &args.command {
         Add(args) => show(&args.common, async |client| add(client, args).await).await,
         List(common) => show(common, async |client| client.tenants().await).await,
@@ -229,6 +245,10 @@ pub(crate) async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
         CountedTags(args) => {
             let settings = Tenant { counted_tags: args.tags.clone(), ..Tenant::default() };
             set(&args.common, &args.name, &["counted_tags"], settings).await
+        }
+        Contacts(args) => {
+            let settings = Tenant { contacts: args.addresses.clone(), ..Tenant::default() };
+            set(&args.common, &args.name, &["contacts"], settings).await
         }
         Remove(args) => remove(args).await,
     }
@@ -343,6 +363,7 @@ fn table(tenants: &[Tenant]) -> Table {
         if tenant.is_unreadable {
             table.note(Text("SETTINGS"), "cannot be read, so its mail is refused; upgrade ingest");
         }
+        table.note(Text("CONTACTS"), &tenant.contacts.join(", "));
         table.note(Text("COUNTED TAGS"), &tenant.counted_tags.join(", "));
         if tenant.keep_content {
             table.note(Text("CONTENT"), "kept");

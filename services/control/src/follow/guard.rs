@@ -165,7 +165,9 @@ impl Guard {
         let (now, (plan, _)) = (self.clock.now(), self.directory.source_plan().unwrap_or_default());
         lead.reached = batch.cursor;
         let releases = self.pauses.releases(now);
-        for event in &batch.decode().current {
+        // A pause must not hold back the notice about it.
+        for event in batch.decode().current.iter().filter(|event| event.tenant != Tenant::OPERATOR)
+        {
             let is_released = releases.iter().any(|release| is_released(event, release));
             if let Some(step) = step(event, &self.readers).filter(|_| !is_released) {
                 let backlogs = lead.backlogs.entry(event.tenant.clone()).or_default();

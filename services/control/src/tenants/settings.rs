@@ -10,7 +10,7 @@ use model::Scope::{Content, Domains, Webhooks};
 use model::{ApiKey, Domain};
 use tonic::Status;
 
-use super::tracking;
+use super::{contacts, tracking};
 use crate::log;
 
 /// The settings, which are fields of `Tenant`, and the keys that may change them.
@@ -21,6 +21,7 @@ const SETTINGS: &[(&str, Who)] = &[
     ("links_are_blocked",   Admin),
     ("without_subjects",    Either(Webhooks)),
     ("counted_tags",        Either(Webhooks)),
+    ("contacts",            Either(Webhooks)),
     ("keep_content",        Either(Content)),
     ("tracking",            Either(Domains)),
 ];
@@ -63,6 +64,7 @@ fn check_values(new: v1::Tenant, features: &Features) -> Result<(), Status> {
     let mut violations = Violations::default();
     let tracked = new.tracking.unwrap_or_default();
     log::check_counted_tags(&new.counted_tags, &mut violations);
+    contacts::check(&new.contacts, &mut violations);
     check_tracking(&tracked, &mut violations);
     violations.finish(Some(()))?;
     if new.keep_content && !features.has_log {
@@ -124,7 +126,7 @@ mod tests {
             };
             Scope::ALL.into_iter().filter(may).collect::<Vec<_>>()
         };
-        assert_eq!(allowed(&["without_subjects", "counted_tags"]), [Webhooks]);
+        assert_eq!(allowed(&["without_subjects", "counted_tags", "contacts"]), [Webhooks]);
         assert_eq!(allowed(&["keep_content"]), [Content]);
         assert_eq!(allowed(&["tracking.opens"]), [Domains]);
         for other in

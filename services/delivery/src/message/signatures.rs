@@ -72,6 +72,9 @@ impl Signatures {
         tenant: &Tenant,
         content: &[u8],
     ) -> Result<Option<CoveringDomain>, String> {
+        if tenant.is_operator() {
+            return Ok(self.find_for_own_mail(content));
+        }
         if !self.directory.has_any(&domain_prefix(Some(tenant))) {
             return Ok(None);
         }
@@ -81,6 +84,20 @@ impl Signatures {
         let found = covering_domain(tenant, &author, get, is_verified);
         let alias = self.directory.alias(tenant);
         Ok(found.map(|(key, record)| CoveringDomain { key, alias, record }))
+    }
+
+    /// The closest proven domain of any tenant that covers mail that Postrider itself has written (ADR 79).
+    fn find_for_own_mail(&self, content: &[u8]) -> Option<CoveringDomain> {
+        let (author, records) =
+            (self.author.domain(content)?, self.directory.list(&domain_prefix(None)));
+        let (key, record) = author.ancestors().find_map(|name| {
+            records.iter().find(|(_, record)| {
+                let domain = record.value.as_deref().ok().and_then(DirectoryRecord::domain);
+                domain.is_some_and(|domain| domain.name == name && domain.is_proven())
+            })
+        })?;
+        let alias = self.alias(&Tenant::operator());
+        Some(CoveringDomain { key: key.clone(), alias, record: record.clone() })
     }
 
     /// The name that stands for `tenant` in tokens.

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use api::json::short;
 use api::v1::{
-    AuditEntry, BounceClass, Class, Engagement, Event, EventKind, Hop, MessageSummary, Reply,
-    SuppressionReason,
+    AuditEntry, BounceClass, Class, Engagement, Event, EventKind, Hop, MessageSummary, Problem,
+    Reply, Severity, SuppressionReason,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -87,7 +87,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
         next_attempt_at, reply, bounce_class, detail, hop, domain, is_dead_address, recipient_key, report_id, sender,
         traceparent, at_submission, suppression_reason, from_domain, message, webhook,
         audit, is_erased,
-        engagement,
+        engagement, problem,
         delivered_at, suspended_by,
     } = event;
     let kind = named!(EventKind, "EVENT_KIND_", *kind);
@@ -109,6 +109,15 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
     fields!(object: is_erased, suspended_by);
     object.object("audit", audit.as_ref(), write_audit);
     object.object("engagement", engagement.as_ref(), write_engagement);
+    object.object("problem", problem.as_deref(), write_problem);
+}
+
+fn write_problem(problem: &Problem, object: &mut Object<'_>) {
+    #[rustfmt::skip]
+    let Problem { id, kind, severity, subject, tenant, since, summary, effect, remedy, stops_mail } = problem;
+    let severity = named!(Severity, "SEVERITY_", *severity);
+    let since = since.map(|time| time.to_string());
+    fields!(object: id, kind, severity, subject, tenant, since, summary, effect, remedy, stops_mail);
 }
 
 fn write_engagement(engagement: &Engagement, object: &mut Object<'_>) {
@@ -169,6 +178,7 @@ mod tests {
             hop: Some(Hop::default()),
             audit: Some(AuditEntry::default()),
             engagement: Some(Engagement::default()),
+            problem: Some(Box::new(Problem { severity: 2, since: time(0), ..Problem::default() })),
             ..Event::default()
         };
         let verified =

@@ -35,7 +35,9 @@ impl Acceptor {
     /// installation cannot track, or the sender may not.
     pub(super) async fn track(&self, draft: &mut Draft, origin: &Origin) -> Option<String> {
         let settings = self.tracking_settings(draft);
-        if !settings.opens && !settings.clicks || matches!(origin, Origin::BounceMail) {
+        if !settings.opens && !settings.clicks
+            || matches!(origin, Origin::BounceMail | Origin::OwnMail)
+        {
             return None;
         }
         let Some(links) = &self.links else {

@@ -1,9 +1,10 @@
-//! The origin of a message: the API, SMTP or bounce mail.
+//! The origin of a message: the API, SMTP, bounce mail or Postrider itself.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use model::Address;
+use access::refusal::{Reason, Refusal};
+use model::{Address, Tenant};
 
 use crate::content::received::Received;
 
@@ -17,6 +18,8 @@ pub(crate) enum Origin {
     /// Ingest itself. Bounce mail counts against quotas only if it goes outside the tenant's
     /// verified domains.
     BounceMail,
+    /// Postrider itself, as the tenant `operator`. It is never kept or tracked, and no quota applies (ADR 79).
+    OwnMail,
 }
 
 /// The facts about a message that only its SMTP session knows.
@@ -30,6 +33,20 @@ pub(crate) struct SmtpOrigin {
 }
 
 impl Origin {
+    /// Refuses a client's mail as the tenant `operator`, because workers sign that for the domains of all tenants.
+    pub(crate) fn check(&self, tenant: &Tenant) -> Result<(), Refusal> {
+        if tenant.is_operator() && !self.is_own_mail() {
+            let problem = "tenant: operator is reserved for Postrider's own mail; send with the API key of another tenant";
+            return Err(Refusal::new(Reason::InvalidField, problem));
+        }
+        Ok(())
+    }
+
+    /// Whether Postrider itself has written the message.
+    pub(crate) fn is_own_mail(&self) -> bool {
+        matches!(self, Self::OwnMail)
+    }
+
     /// The data for the message's Received field.
     pub(crate) fn received(&self) -> Option<&Received> {
         self.smtp().map(|smtp| &smtp.received)
@@ -39,7 +56,19 @@ impl Origin {
     pub(crate) fn smtp(&self) -> Option<&SmtpOrigin> {
         match self {
             Self::Smtp(smtp) => Some(smtp),
-            Self::Api | Self::BounceMail => None,
+            Self::Api | Self::BounceMail | Self::OwnMail => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_postrider_sends_as_the_operator() {
+        assert!(Origin::Api.check(&Tenant::operator()).is_err());
+        assert!(Origin::OwnMail.check(&Tenant::operator()).is_ok());
+        assert!(Origin::Api.check(&"acme".parse().unwrap()).is_ok());
     }
 }

@@ -20,7 +20,7 @@ const SHOWN: &[&str] = &[
     "ehlo_name", "rate", "start_rate", "api_key", "exempt_hosts", "counted_tags",
 ];
 /// The fields with recipients. They are shown by their keys.
-const RECIPIENTS: &[&str] = &["recipient", "addresses"];
+const RECIPIENTS: &[&str] = &["recipient", "addresses", "contacts"];
 /// The limits of an entry. It has room for all addresses of an erasure.
 const MAX_FIELDS: usize = 32;
 const MAX_ITEMS: usize = 100;

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 
 use anyhow::{Context as _, bail, ensure};
-use model::{Domain, Endpoint};
+use model::{Address, Domain, Endpoint};
 
 use super::machine::{is_public, outgoing_address};
 use super::{InitArgs, Refusal};
@@ -22,13 +22,15 @@ pub(super) struct Answers {
     pub(super) ip: Ipv4Addr,
     /// The relay for all mail.
     pub(super) relay: Option<Endpoint>,
+    /// The address that gets notices.
+    pub(super) contact: Option<Address>,
 }
 
-/// The answer to the question for a relay: an endpoint, or "none".
-struct RelayAnswer(Option<Endpoint>);
+/// An answer that can be "none".
+struct Optional<T>(Option<T>);
 
-impl FromStr for RelayAnswer {
-    type Err = model::EndpointError;
+impl<T: FromStr> FromStr for Optional<T> {
+    type Err = T::Err;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         (text != "none").then(|| text.parse()).transpose().map(Self)
@@ -58,6 +60,7 @@ impl Answers {
                 hostname: hostname.clone(),
                 ip,
                 relay: args.relay.clone(),
+                contact: args.contact.clone(),
             });
         }
         let missing = [
@@ -102,10 +105,17 @@ impl Answers {
             true => args.relay.clone(),
             false => {
                 let question = "Relay for all mail, if port 25 is blocked (host:port)";
-                ask::<RelayAnswer>(question, Some("none".to_owned()), input, output)?.0
+                ask::<Optional<_>>(question, Some("none".to_owned()), input, output)?.0
             }
         };
-        Ok(Self { domain, hostname, ip, relay })
+        let contact = match args.contact.is_some() || Self::from_flags(args).is_ok() {
+            true => args.contact.clone(),
+            false => {
+                let question = "Your mail address, for notices about problems (or none)";
+                ask::<Optional<_>>(question, None, input, output)?.0
+            }
+        };
+        Ok(Self { domain, hostname, ip, relay, contact })
     }
 
     fn check(&self) -> anyhow::Result<()> {
@@ -172,10 +182,12 @@ mod tests {
 
     #[test]
     fn a_wrong_answer_is_asked_again_and_an_empty_one_takes_the_default() {
-        let mut input = "shop\n\nshop.example\n\n192.0.2\n192.0.2.10\n\n".as_bytes();
+        let mut input = "shop\n\nshop.example\n\n192.0.2\n192.0.2.10\n\nann@b.example\n".as_bytes();
         let mut output = Vec::new();
         let answers = Answers::ask(&args(""), &mut input, &mut output).unwrap();
-        let flags = args("--domain shop.example --hostname mail.shop.example --ip 192.0.2.10");
+        let flags = args(
+            "--domain shop.example --hostname mail.shop.example --ip 192.0.2.10 --contact ann@b.example",
+        );
         assert_eq!(answers, Answers::from_flags(&flags).unwrap());
         let output = String::from_utf8(output).unwrap();
         assert_eq!(output.matches("Domain that").count(), 3, "{output}");

@@ -6,7 +6,7 @@ use super::machine::Machine;
 use super::plan::{ADMIN_KEY, API_KEY, CONFIG, SECRET};
 
 pub(super) fn text(answers: &Answers, machine: &Machine, files: &[File]) -> String {
-    let Answers { domain, hostname, ip, relay } = answers;
+    let Answers { domain, hostname, ip, relay, .. } = answers;
     let relay = relay.as_ref().map(|relay| {
         let admin_key = machine.config_file(ADMIN_KEY);
         format!(

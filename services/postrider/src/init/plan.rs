@@ -153,6 +153,10 @@ fn configuration(
     let text = format!(
         include_str!("postrider.toml.in"),
         hostname = answers.hostname,
+        domain = answers.domain,
+        contacts = String::from_iter(
+            answers.contact.iter().map(|it| toml::Value::from(it.to_string()).to_string())
+        ),
         nats_url = nats.url(),
         nats_monitor = nats.monitor,
         ready_bytes = limits.ready_bytes,

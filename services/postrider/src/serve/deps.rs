@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use control::{DomainDeps, SuppressionDeps};
 use futures_util::FutureExt as _;
+use ingest::OwnSender;
 use message_log::MessageLog;
 use model::{Domain, SystemClock};
 use queue::{Queue, SetupError};
@@ -192,6 +193,7 @@ pub(crate) async fn api(
         has_log: config.message_log.is_some(),
         clock: Arc::new(SystemClock),
         links: config.feedback.tracking_url.clone().zip(link_keys(config, &[])?),
+        own_sender: own_sender(config),
         suppressions: suppressions.clone(),
         health: observed.health.of("ingest"),
         metrics: observed.metrics.clone(),
@@ -207,10 +209,22 @@ pub(crate) async fn api(
         suppressions: SuppressionDeps { known: suppressions.clone(), rules: config.suppression },
         webhook_addresses: config.events.webhooks.dialable(),
         has_unsubscribe_page: config.feedback.unsubscribe_url.is_some(),
+        notices: config.notices.settings.clone(),
         longest_stay: config.ingest.longest_stay(),
         metrics: observed.metrics.clone(),
     };
     Ok((ingest, control))
+}
+
+/// The From address of Postrider's own mail.
+fn own_sender(config: &Config) -> OwnSender {
+    if let Some(from) = config.notices.from.clone() {
+        return OwnSender::Chosen(from);
+    }
+    let host = config.domains.publishing.as_ref().map(|names| names.return_path_host.clone());
+    let host = host.or_else(|| config.delivery.ehlo_name.clone());
+    let host = host.filter(|host| host.parse::<Domain>().is_ok());
+    OwnSender::Postmaster(host.unwrap_or_else(|| "postrider.internal".to_owned()))
 }
 
 /// The dependencies for sending domains. Their records are checked with delivery's DNS servers.

@@ -20,6 +20,7 @@ pub(super) struct WantedSettings {
     quotas: Option<Quotas>,
     toggles: Vec<(&'static Toggle, Switch)>,
     counted_tags: Option<Vec<String>>,
+    contacts: Option<Vec<String>>,
     tracking: Option<TrackingSettings>,
 }
 
@@ -55,15 +56,22 @@ impl WantedSettings {
         let tracking =
             take(&mut table, "tracking", at)?.map(|raw| tracking(&raw, at)).transpose()?;
         let counted_tags: Option<BTreeSet<String>> = take(&mut table, "counted_tags", at)?;
+        let contacts = take(&mut table, "contacts", at)?;
         if let Some(unknown) = table.keys().next() {
             let toggles: Vec<&str> = TOGGLES.iter().map(|toggle| toggle.key).collect();
-            let others = "name, domains, keys, webhooks, quotas, tracking, counted_tags";
+            let others = "name, domains, keys, webhooks, quotas, tracking, counted_tags, contacts";
             bail!(
                 "{at}: unknown field `{unknown}`, expected one of {others}, {}",
                 toggles.join(", ")
             );
         }
-        Ok(Self { quotas, toggles, counted_tags: counted_tags.map(Vec::from_iter), tracking })
+        Ok(Self {
+            quotas,
+            toggles,
+            counted_tags: counted_tags.map(Vec::from_iter),
+            contacts,
+            tracking,
+        })
     }
 
     /// The step that adds the tenant `name` if it is not `known`, and those that change its settings.
@@ -133,6 +141,11 @@ impl WantedSettings {
             let detail = format!(": [{}]", tags.join(", "));
             let settings = Tenant { counted_tags: tags.clone(), ..Tenant::default() };
             change("counted tags", detail, ("counted_tags", json!(tags)), "counted_tags", settings);
+        }
+        if let Some(contacts) = self.contacts.as_ref().filter(|all| **all != own.contacts) {
+            let detail = format!(": [{}]", contacts.join(", "));
+            let settings = Tenant { contacts: contacts.clone(), ..Tenant::default() };
+            change("contacts", detail, ("contacts", json!(contacts)), "contacts", settings);
         }
         let off = api::tracking_to_wire(&model::TrackingSettings::default());
         if self
@@ -232,6 +245,14 @@ mod tests {
             ["+ tenant acme: none; bounce mail off", "~ counted tags of tenant acme: [a, b]"],
             "the others come with the new tenant"
         );
+    }
+
+    #[test]
+    fn contacts_are_replaced_if_they_differ() {
+        let contacts = vec!["ann@acme.example".to_owned()];
+        let known = Tenant { name: "acme".into(), contacts, ..Tenant::default() };
+        assert_eq!(lines("contacts = ['ann@acme.example']", Some(&known)), [""; 0]);
+        assert_eq!(lines("contacts = []", Some(&known)), ["~ contacts of tenant acme: []"]);
     }
 
     #[test]

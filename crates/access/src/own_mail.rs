@@ -1,0 +1,52 @@
+//! Lets control send mail that Postrider itself has written, such as a notice. Ingest queues it (ADR 79).
+//!
+//! It is mail of the tenant `operator`. So no quota, pause or suppression of another tenant applies to it, and no other
+//! tenant sees it. Its content is never kept, and its links are never tracked.
+
+use model::{Address, Tenant};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::refusal::{Reason, Refusal};
+
+/// How many letters wait for ingest before their senders wait too.
+const CAPACITY: usize = 16;
+
+/// A message in plain text.
+#[derive(Debug, Clone)]
+pub struct Letter {
+    /// Its idempotency key: a letter that is sent again within a day is queued once.
+    pub key: String,
+    /// The tenant that it is for. Without `notices.from`, it comes from a domain of this tenant.
+    pub tenant: Tenant,
+    /// The recipients. The caller must make sure that they are no strangers.
+    pub to: Vec<Address>,
+    /// The subject, which events and the message log show.
+    pub subject: String,
+    /// The body.
+    pub text: String,
+}
+
+/// The letters that ingest has to queue, each with the way back for its result.
+pub type Letters = mpsc::Receiver<(Letter, Receipt)>;
+
+type Receipt = oneshot::Sender<Result<(), Refusal>>;
+
+/// Passes letters to ingest. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct OwnMail(mpsc::Sender<(Letter, Receipt)>);
+
+impl OwnMail {
+    /// The two ends.
+    pub fn channel() -> (Self, Letters) {
+        let (sender, letters) = mpsc::channel(CAPACITY);
+        (Self(sender), letters)
+    }
+
+    /// Returns when the queue has stored `letter`.
+    pub async fn send(&self, letter: Letter) -> Result<(), Refusal> {
+        let stopped = || Refusal::new(Reason::QueueUnavailable, "ingest is shutting down");
+        let (receipt, result) = oneshot::channel();
+        self.0.send((letter, receipt)).await.map_err(|_| stopped())?;
+        result.await.map_err(|_| stopped())?
+    }
+}

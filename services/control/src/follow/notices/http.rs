@@ -1,0 +1,72 @@
+//! Calls the URLs in the configuration. The operator has chosen them, so they may be in a private network.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use api::internal::Notice;
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Client, Method, RequestBuilder, StatusCode};
+use url::Url;
+
+use super::text;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A URL that lets everybody who knows it write to a service. Logs and errors never show it.
+#[derive(Clone)]
+pub struct SecretUrl(Url);
+
+impl FromStr for SecretUrl {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        url.map(Self).ok_or("is not a URL that begins with https:// or http://")
+    }
+}
+
+impl fmt::Debug for SecretUrl {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("SecretUrl(..)")
+    }
+}
+
+impl SecretUrl {
+    /// Calls are minutes apart, so each has its own client.
+    fn request(&self, method: Method) -> anyhow::Result<RequestBuilder> {
+        let tls = rustls::ClientConfig::builder().with_root_certificates(runtime::authorities());
+        let client = Client::builder()
+            .tls_backend_preconfigured(tls.with_no_client_auth())
+            .timeout(TIMEOUT)
+            .user_agent(concat!("Postrider/", env!("CARGO_PKG_VERSION")))
+            .build()?;
+        Ok(client.request(method, self.0.clone()))
+    }
+}
+
+/// Fails unless `url` answers a GET with success.
+pub(super) async fn get(url: &SecretUrl) -> anyhow::Result<()> {
+    let answer = url.request(Method::GET)?.send().await;
+    answer.and_then(reqwest::Response::error_for_status).map_err(reqwest::Error::without_url)?;
+    Ok(())
+}
+
+/// Posts `notice` in Slack's format, if there is a `url`. Drops it if the server will never take it.
+pub(super) async fn post(url: Option<&SecretUrl>, notice: &Notice) -> anyhow::Result<()> {
+    let Some(url) = url else {
+        return Ok(());
+    };
+    let body = serde_json::json!({ "text": text::slack(notice) }).to_string();
+    let request = url.request(Method::POST)?.header(CONTENT_TYPE, "application/json").body(body);
+    let answer = request.send().await.map_err(reqwest::Error::without_url);
+    match answer.context("post to notices.slack_url")?.status() {
+        status if status.is_success() => tracing::info!("notice posted"),
+        status if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {
+            tracing::error!(%status, "notice refused, dropping it; check notices.slack_url");
+        }
+        status => anyhow::bail!("notices.slack_url answers {status}"),
+    }
+    Ok(())
+}

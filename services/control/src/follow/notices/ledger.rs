@@ -1,0 +1,178 @@
+//! Decides when a notice is due, and what it says. Has no I/O. All times are Unix seconds.
+//!
+//! Invariant: a problem that is not told because of the hourly limit is told later, at least as one that has ended.
+
+use std::collections::HashMap;
+
+use api::internal::{Notice, NoticeLedger, TrackedProblem};
+use api::v1::Problem;
+
+const HOUR: i64 = 3600;
+const DAY: i64 = 24 * HOUR;
+/// How long a new problem waits for others that begin with it.
+const GATHERING: i64 = 15;
+/// How long a cause must be gone before its end is told: at first, and after each return. The first outlasts the restart
+/// of the process that sees it.
+const QUIET: [i64; 3] = [90, HOUR, DAY];
+/// The most notices in an hour.
+const MAX_NOTICES: usize = 12;
+/// The most problems in a ledger.
+const MAX_PROBLEMS: usize = 100;
+/// The installation's problems have this many times both limits, so that tenants cannot crowd them out.
+const RESERVE: usize = 2;
+
+/// Notes the `current` problems. If a notice is due and none is unsent, writes it as `unsent`.
+pub(super) fn advance(
+    ledger: &mut NoticeLedger,
+    current: &[Problem],
+    has_ended: impl Fn(&str) -> bool,
+    now: i64,
+) {
+    let by_id: HashMap<&str, &Problem> = current.iter().map(|it| (&*it.id, it)).collect();
+    ledger.notice_times.retain(|time| now - time < HOUR);
+    ledger.problems.retain_mut(|tracked| match by_id.get(id(tracked)) {
+        Some(problem) => {
+            note_present(tracked, problem, now);
+            true
+        }
+        None => note_absent(tracked, has_ended(id(tracked)), now),
+    });
+    current.iter().for_each(|problem| track(ledger, problem, now));
+    if ledger.unsent.is_some() {
+        return;
+    }
+    let news = |tracked: &TrackedProblem| {
+        news(tracked, by_id.get(id(tracked)).copied(), has_ended(id(tracked)))
+    };
+    let all: Vec<_> = ledger.problems.iter().map(news).collect();
+    let used = ledger.notice_times.len();
+    let is_due = |news: &News| now >= news.due_at && used < limit(MAX_NOTICES, &news.problem);
+    if all.iter().flatten().any(is_due) {
+        write_notice(ledger, all, now);
+    }
+}
+
+/// Adds a problem that has ended before the ledger could be stored, unless the ledger knows of it.
+pub(super) fn add_missed(ledger: &mut NoticeLedger, missed: &TrackedProblem) {
+    let covers = |known: &TrackedProblem| known.gone_at == 0 || known.gone_at >= missed.seen_at;
+    if !ledger.problems.iter().any(|known| id(known) == id(missed) && covers(known)) {
+        ledger.problems.retain(|known| id(known) != id(missed));
+        ledger.problems.push(TrackedProblem { told_at: 0, is_closed: false, ..missed.clone() });
+    }
+}
+
+/// Forgets what was seen until `time`.
+pub(super) fn forget_until(ledger: &mut NoticeLedger, time: i64) {
+    ledger.problems.retain(|tracked| tracked.seen_at > time);
+    ledger.unsent.take_if(|notice| notice.written_at <= time);
+}
+
+/// What the next notice can say about a problem.
+struct News {
+    change: Change,
+    problem: Problem,
+    due_at: i64,
+}
+
+#[derive(Clone, Copy)]
+enum Change {
+    Began,
+    Lasts,
+    Ended,
+}
+
+fn note_present(tracked: &mut TrackedProblem, problem: &Problem, now: i64) {
+    tracked.gone_at = 0;
+    if tracked.is_closed {
+        *tracked = TrackedProblem { returns: tracked.returns + 1, ..seen(problem, now) };
+    }
+}
+
+/// Returns whether the problem is still worth remembering.
+fn note_absent(tracked: &mut TrackedProblem, has_ended: bool, now: i64) -> bool {
+    if tracked.is_closed {
+        return now < end_due_at(tracked) + DAY;
+    }
+    if tracked.gone_at == 0 && has_ended {
+        tracked.gone_at = now;
+    }
+    !(is_trifle(tracked) && now >= end_due_at(tracked))
+}
+
+/// Whether it was gone before it was due to be told.
+fn is_trifle(tracked: &TrackedProblem) -> bool {
+    tracked.told_at == 0 && (1..tracked.seen_at + GATHERING).contains(&tracked.gone_at)
+}
+
+/// Adds `problem` if it is new and there is room. Closed problems make way for it.
+fn track(ledger: &mut NoticeLedger, problem: &Problem, now: i64) {
+    let (all, room) = (&mut ledger.problems, limit(MAX_PROBLEMS, problem));
+    if all.iter().any(|tracked| id(tracked) == problem.id) {
+        return;
+    }
+    if all.len() >= room {
+        all.retain(|tracked| !tracked.is_closed);
+    }
+    if all.len() < room {
+        all.push(seen(problem, now));
+    }
+}
+
+fn news(tracked: &TrackedProblem, current: Option<&Problem>, has_ended: bool) -> Option<News> {
+    let told = tracked.problem.as_ref().filter(|_| !tracked.is_closed)?;
+    let (change, due_at) = match current {
+        Some(now) if tracked.told_at == 0 || now.severity > told.severity => {
+            (Change::Began, tracked.seen_at + GATHERING)
+        }
+        Some(_) => (Change::Lasts, tracked.told_at + DAY),
+        None if has_ended && !is_trifle(tracked) => (Change::Ended, end_due_at(tracked)),
+        None => return None,
+    };
+    // A restart can move the time in the list.
+    let problem = Problem { since: told.since, ..current.unwrap_or(told).clone() };
+    Some(News { change, problem, due_at })
+}
+
+/// Writes the notice with all `news` that are due now or soon. They are in the order of the ledger's problems.
+fn write_notice(ledger: &mut NoticeLedger, news: Vec<Option<News>>, now: i64) {
+    let mut notice = Notice { written_at: now, ..Notice::default() };
+    // One reminder a day covers all problems, whenever they began.
+    let reminds =
+        news.iter().flatten().any(|it| matches!(it.change, Change::Lasts) && it.due_at <= now);
+    for (tracked, news) in ledger.problems.iter_mut().zip(news) {
+        let Some(News { change, problem, due_at }) = news else {
+            continue;
+        };
+        let part = match change {
+            Change::Began => &mut notice.begun,
+            Change::Lasts if reminds => &mut notice.lasting,
+            Change::Ended if due_at <= now + GATHERING => &mut notice.ended,
+            Change::Lasts | Change::Ended => continue,
+        };
+        part.push(problem.clone());
+        tracked.is_closed = matches!(change, Change::Ended);
+        (tracked.problem, tracked.told_at) = (Some(problem), now);
+    }
+    notice.begun.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+    ledger.notice_times.push(now);
+    ledger.unsent = Some(notice);
+}
+
+fn seen(problem: &Problem, now: i64) -> TrackedProblem {
+    TrackedProblem { problem: Some(problem.clone()), seen_at: now, ..TrackedProblem::default() }
+}
+
+fn id(tracked: &TrackedProblem) -> &str {
+    tracked.problem.as_ref().map_or("", |problem| &problem.id)
+}
+
+fn end_due_at(tracked: &TrackedProblem) -> i64 {
+    tracked.gone_at + QUIET[(tracked.returns as usize).min(QUIET.len() - 1)]
+}
+
+fn limit(usual: usize, problem: &Problem) -> usize {
+    if problem.tenant.is_empty() { RESERVE * usual } else { usual }
+}
+
+#[cfg(test)]
+mod tests;
