@@ -5,6 +5,7 @@ mod applications_receive_events;
 mod no_gap_is_silent;
 mod no_webhook_is_lost;
 mod no_webhook_reaches_a_private_address;
+mod problems_reach_a_person;
 mod waiting_requests_adapt;
 
 use std::collections::HashSet;

@@ -4,7 +4,6 @@ use control::{NoticeSettings, SecretUrl};
 use model::Address;
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
-use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 
 /// The section as it is written.
@@ -18,14 +17,10 @@ pub struct RawNotices {
     pub from: String,
     /// A URL that gets the operator's notices in the format of Slack's incoming webhooks. It also works while no mail can
     /// be sent.
-    #[serde(skip_serializing)]
-    #[schemars(with = "Option<String>")]
-    pub slack_url: Option<SecretString>,
+    pub slack_url: String,
     /// A URL that each ingest process calls once a minute while mail can flow, for a service such as Healthchecks or
     /// Uptime Kuma.
-    #[serde(skip_serializing)]
-    #[schemars(with = "Option<String>")]
-    pub heartbeat_url: Option<SecretString>,
+    pub heartbeat_url: String,
 }
 
 /// The settings for notices.
@@ -49,14 +44,14 @@ impl TryFrom<RawNotices> for Notices {
         let contacts = raw.contacts.iter().filter_map(|text| address("contacts", text)).collect();
         let from = Some(&raw.from).filter(|text| !text.is_empty());
         let from = from.and_then(|text| address("from", text));
-        let mut url = |key, secret: Option<SecretString>| {
-            let secret = secret.filter(|secret| !secret.expose_secret().is_empty())?;
-            faults.check(key, secret.expose_secret().parse::<SecretUrl>())
+        let mut url = |key, text: &str| match text {
+            "" => None,
+            text => faults.check(key, text.parse::<SecretUrl>()),
         };
         let settings = NoticeSettings {
             contacts,
-            slack_url: url("slack_url", raw.slack_url),
-            heartbeat_url: url("heartbeat_url", raw.heartbeat_url),
+            slack_url: url("slack_url", &raw.slack_url),
+            heartbeat_url: url("heartbeat_url", &raw.heartbeat_url),
         };
         faults.finish(Some(Self { settings, from }))
     }
@@ -70,7 +65,7 @@ mod tests {
     fn faults_are_named_and_show_no_url() {
         let raw = RawNotices {
             contacts: vec!["ann".into()],
-            slack_url: Some("hooks.example/secret".to_owned().into()),
+            slack_url: "hooks.example/secret".into(),
             ..RawNotices::default()
         };
         let errors = Notices::try_from(raw).unwrap_err().to_string();
