@@ -98,8 +98,13 @@ impl Acceptor {
         submission: &mut Submission,
     ) -> Result<SubmitResponse, Refusal> {
         self.readiness.check()?;
+<<<<<<< HEAD
         let is_dry_run = request.dry_run;
         let request = self.complete(tenant, request, &origin, key.as_ref()).await?;
+||||||| 2af753c5
+=======
+        origin.check(tenant)?;
+>>>>>>> next
         let (mut draft, earlier) = self.check(tenant, request, &origin).await?;
         submission.set_checked(draft.class, draft.recipients.len());
         if earlier == EarlierCall::Accepted {
@@ -116,6 +121,7 @@ impl Acceptor {
                 (self.check_domains(&draft)?, self.quotas.charge_or_wait(&draft).await?)
             }
             Origin::BounceMail => (None, self.charge_bounce_mail(&draft).await?),
+            Origin::OwnMail => (None, None),
         };
         let submitted = draft.submitted();
         draft.sends_bounce_mail = self.sends_bounce_mail(&draft, &origin);
@@ -129,7 +135,8 @@ impl Acceptor {
         };
         self.quotas.refund_refused(charge, &stored).await;
         let recipients = stored?;
-        if let Some(contents) = self.contents.as_ref().filter(|_| screened.needs_jobs()) {
+        let may_keep = screened.needs_jobs() && !origin.is_own_mail();
+        if let Some(contents) = self.contents.as_ref().filter(|_| may_keep) {
             contents.keep(&draft, &submitted);
         }
         for event in screened.missing_events(&draft) {
@@ -194,6 +201,20 @@ impl Acceptor {
     ) -> Result<(Draft, EarlierCall), Refusal> {
         let now = self.clock.now();
         let today = model::day_number(now);
+<<<<<<< HEAD
+||||||| 2af753c5
+        let request = match origin {
+            Origin::Api => self.compute(tenant, request, with_options).await?,
+            // An SMTP session has read the options already.
+            Origin::Smtp(_) | Origin::BounceMail => request,
+        };
+=======
+        let request = match origin {
+            Origin::Api => self.compute(tenant, request, with_options).await?,
+            // An SMTP session has read the options already.
+            Origin::Smtp(_) | Origin::BounceMail | Origin::OwnMail => request,
+        };
+>>>>>>> next
         let request = separate_key(request, self.directory.removal(tenant));
         let (draft, repeated) = self.draft(tenant, request, now, today, origin).await?;
         let (Some(repeated), Some(key)) = (repeated, &draft.idempotency) else {
