@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::{
     Address, Body, Dsn, Job, JobId, Labels, MessageId, MessageSummary, Packing, Postponement,
-    RecipientKey,
+    RecipientKey, SharedBody,
 };
 use prost::Message as _;
 
@@ -54,7 +54,13 @@ impl DecodeError {
 pub fn encode_job(job: &Job) -> Vec<u8> {
     let body = match &job.body {
         Body::Inline(content) => internal::job::Body::Inline(content.clone()),
-        Body::Blob(name) => internal::job::Body::Blob(internal::Blob { name: name.clone() }),
+        Body::Shared(SharedBody { name, jobs, position }) => {
+            internal::job::Body::Shared(internal::SharedBody {
+                name: name.clone(),
+                jobs: *jobs,
+                position: *position,
+            })
+        }
     };
     let packing = match job.packing {
         Packing::Plain => internal::Packing::Unspecified,
@@ -135,7 +141,9 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
     };
     let body = match wire.body.ok_or(Field("body"))? {
         internal::job::Body::Inline(content) => Body::Inline(content),
-        internal::job::Body::Blob(blob) => Body::Blob(blob.name),
+        internal::job::Body::Shared(internal::SharedBody { name, jobs, position }) => {
+            Body::Shared(SharedBody { name, jobs, position })
+        }
     };
     let recipient: Address = wire.recipient.parse().map_err(|_| Field("recipient"))?;
     let message_id = MessageId::from_bytes(exactly(&wire.message_id, "message_id")?);
@@ -145,7 +153,7 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         from: summary.from.unwrap_or(wire.sender),
         header_message_id: (summary.header_message_id)
             .unwrap_or_else(|| message_id.in_header(&from_domain)),
-        size: wire.body_size,
+        size: summary.size.unwrap_or(wire.body_size),
         api_key: summary.api_key,
         original_recipient: summary.original_recipient,
     };
@@ -197,6 +205,7 @@ fn summary_to_wire(job: &Job) -> internal::JobSummary {
         header_message_id: unless(&summary.header_message_id, own_id),
         api_key: summary.api_key.clone(),
         original_recipient: summary.original_recipient.clone(),
+        size: Some(summary.size).filter(|size| *size != job.body_size),
     }
 }
 
@@ -265,7 +274,7 @@ mod tests {
                 subject: "hi".into(),
                 from: "orders@shop.example".into(),
                 header_message_id: "<1@shop.example>".into(),
-                size: body.len() as u64,
+                size: 7000,
                 api_key: "shop".into(),
                 original_recipient: "ann@Example.com".into(),
             }),
@@ -274,7 +283,7 @@ mod tests {
             tls_optional: true,
             wants_bounce_mail: true,
             traceparent: String::new(),
-            checksum: Job::checksum_of(b"", &[], &body),
+            checksum: Job::checksum_of(b"", &[], Job::hash_of_body(&body)),
             recipient_header: Bytes::new(),
             body_size: body.len() as u64,
             is_tracked: true,
@@ -300,6 +309,13 @@ mod tests {
         Arc::make_mut(&mut job.summary).header_message_id = own_id;
         let stored = summary_to_wire(&job);
         assert_eq!((stored.from, stored.header_message_id), (None, None));
+        assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
+    }
+
+    #[test]
+    fn a_job_keeps_its_position_among_those_that_share_its_body() {
+        let body = Body::Shared(SharedBody { name: "a name".into(), jobs: 1000, position: 7 });
+        let job = Job { body, ..job() };
         assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
     }
 

@@ -28,7 +28,7 @@ use access::refusal::{Reason, Refusal};
 use api::v1::{SubmitRequest, SubmitResponse, SubmittedRecipient};
 use model::{Clock, DirectoryRecord, Event, KeyName, Tenant, Timestamp, api_key_key};
 use prost::Message as _;
-use queue::{Blobs, EventRecorder, Failures, Publisher};
+use queue::{EventRecorder, Failures, Publisher, SharedBodies};
 use redis_state::{Claim, History};
 use suppression::Suppressions;
 use telemetry::Traces;
@@ -52,6 +52,8 @@ use crate::metrics::Submission;
 /// A request of this many bytes or more is checked and built on a blocking thread, so that it does
 /// not delay other calls.
 const LARGE_REQUEST: usize = 64 << 10;
+/// So is a request with more personalizations than this, because the copy for each is built.
+const FEW_COPIES: usize = 4;
 /// The maximum number of concurrent publishes for one message.
 pub(crate) const MAX_IN_FLIGHT: usize = 64;
 /// How long an answer waits for space in the event buffer. This is longer than a disk stall, and
@@ -64,7 +66,7 @@ pub(crate) struct Acceptor {
     pub(crate) memory: Arc<Memory>,
     pub(crate) publisher: Publisher,
     pub(crate) lanes: LaneChooser,
-    pub(crate) blobs: Blobs,
+    pub(crate) bodies: SharedBodies,
     pub(crate) copy_memory: CopyMemory,
     pub(crate) events: EventRecorder,
     pub(crate) failures: Failures,
@@ -96,13 +98,19 @@ impl Acceptor {
         submission: &mut Submission,
     ) -> Result<SubmitResponse, Refusal> {
         self.readiness.check()?;
+<<<<<<< HEAD
         let is_dry_run = request.dry_run;
         let request = self.complete(tenant, request, &origin, key.as_ref()).await?;
+||||||| 2af753c5
+=======
+        origin.check(tenant)?;
+>>>>>>> next
         let (mut draft, earlier) = self.check(tenant, request, &origin).await?;
         submission.set_checked(draft.class, draft.recipients.len());
         if earlier == EarlierCall::Accepted {
             return Ok(replay(&draft));
         }
+        self.readiness.check_room_for(draft.class)?;
         pool::check(&self.directory, &draft)?;
         if is_dry_run {
             return self.answer_dry_run(&draft).await;
@@ -113,8 +121,9 @@ impl Acceptor {
                 (self.check_domains(&draft)?, self.quotas.charge_or_wait(&draft).await?)
             }
             Origin::BounceMail => (None, self.charge_bounce_mail(&draft).await?),
+            Origin::OwnMail => (None, None),
         };
-        let submitted = draft.content.clone();
+        let submitted = draft.submitted();
         draft.sends_bounce_mail = self.sends_bounce_mail(&draft, &origin);
         self.complete_summary(&mut draft, key);
         let untracked = self.track(&mut draft, &origin).await;
@@ -126,7 +135,8 @@ impl Acceptor {
         };
         self.quotas.refund_refused(charge, &stored).await;
         let recipients = stored?;
-        if let Some(contents) = self.contents.as_ref().filter(|_| screened.needs_jobs()) {
+        let may_keep = screened.needs_jobs() && !origin.is_own_mail();
+        if let Some(contents) = self.contents.as_ref().filter(|_| may_keep) {
             contents.keep(&draft, &submitted);
         }
         for event in screened.missing_events(&draft) {
@@ -191,6 +201,20 @@ impl Acceptor {
     ) -> Result<(Draft, EarlierCall), Refusal> {
         let now = self.clock.now();
         let today = model::day_number(now);
+<<<<<<< HEAD
+||||||| 2af753c5
+        let request = match origin {
+            Origin::Api => self.compute(tenant, request, with_options).await?,
+            // An SMTP session has read the options already.
+            Origin::Smtp(_) | Origin::BounceMail => request,
+        };
+=======
+        let request = match origin {
+            Origin::Api => self.compute(tenant, request, with_options).await?,
+            // An SMTP session has read the options already.
+            Origin::Smtp(_) | Origin::BounceMail | Origin::OwnMail => request,
+        };
+>>>>>>> next
         let request = separate_key(request, self.directory.removal(tenant));
         let (draft, repeated) = self.draft(tenant, request, now, today, origin).await?;
         let (Some(repeated), Some(key)) = (repeated, &draft.idempotency) else {
@@ -234,7 +258,7 @@ impl Acceptor {
         request: SubmitRequest,
         work: impl FnOnce(SubmitRequest) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        match request.encoded_len() >= LARGE_REQUEST {
+        match request.encoded_len() >= LARGE_REQUEST || request.personalizations.len() > FEW_COPIES {
             true => self.memory.compute(tenant, move || work(request)).await?,
             false => work(request),
         }

@@ -92,9 +92,10 @@ pub(crate) fn size(job: &Job) -> usize {
     let tags: usize = tags.map(|(name, value)| name.len() + value.len()).sum();
     let content = match &job.body {
         model::Body::Inline(bytes) => bytes.len(),
-        model::Body::Blob(_) => 0,
+        model::Body::Shared(_) => 0,
     };
-    JOB_OVERHEAD + tags + content
+    let values: usize = job.values.iter().map(|value| value.len()).sum();
+    JOB_OVERHEAD + tags + job.recipient_header.len() + values + content
 }
 
 #[cfg(test)]
