@@ -15,10 +15,11 @@ type Arrows = &'static [(&'static str, &'static str)];
 #[rustfmt::skip]
 const INGEST: Arrows = &[
     ("config",      ""),
-    ("metrics",     ""),
+    ("problems",    ""),
+    ("metrics",     "problems"),
     ("content",     ""),
     ("certificate", "config metrics"),
-    ("accept",      "config metrics content"),
+    ("accept",      "config problems metrics content"),
     ("grpc",        "config accept"),
     ("http",        "content accept grpc"),
     ("audit",       "grpc"),
@@ -44,8 +45,9 @@ const DELIVERY: Arrows = &[
     ("sites",      "judge config job sources metrics connect site session limiter"),
     ("pull",       "judge config job sources policy settle sites"),
     ("inspect",    "job sources metrics connect site settle sites pull limiter"),
+    ("problems",   "sources pull"),
     ("background", "policy settle"),
-    ("service",    "judge config job message connect sources metrics policy site settle session sites pull inspect background limiter"),
+    ("service",    "judge config job message connect sources metrics policy site settle session sites pull inspect problems background limiter"),
 ];
 
 /// Two arrows point to a later row: `checks` and `cluster` add methods to `Queue`.

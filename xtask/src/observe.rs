@@ -46,6 +46,7 @@ pub fn files() -> BTreeMap<String, String> {
         ("docs/metrics.md".to_owned(), catalogue::page(&metrics())),
         (RULES.to_owned(), rules::rules(&alerts)),
         (RULE_TESTS.to_owned(), rule_tests::tests(&alerts)),
+        ("docs/runbooks/problems.md".to_owned(), catalogue::problems()),
         ("docs/runbooks/README.md".to_owned(), rules::index(&alerts)),
     ]);
     for dashboard in dashboards() {

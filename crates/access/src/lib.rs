@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use model::DirectoryRecord;
 use records::Directory;
-use runtime::ServiceHealth;
 
 /// The state that all calls on the API's port share.
 #[derive(Clone)]
@@ -24,6 +23,4 @@ pub struct Access {
     pub keys: Arc<keys::Keys>,
     /// The memory for open calls.
     pub memory: Arc<memory::Memory>,
-    /// Whether the port accepts mail.
-    pub health: ServiceHealth,
 }

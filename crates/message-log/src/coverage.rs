@@ -46,6 +46,11 @@ impl MessageLog {
         .await
     }
 
+    /// The coverage of all mail that was accepted from `since` on.
+    pub async fn coverage_since(&self, since: Timestamp) -> Result<Coverage, LogError> {
+        self.read(None, async |client| self.coverage(&*client, None, Some(since), None).await).await
+    }
+
     /// The coverage of the mail of `tenant`, or of all, that was accepted from `since` to `until`. Its events can come
     /// for as long as it is kept.
     pub(crate) async fn coverage(

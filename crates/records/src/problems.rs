@@ -8,6 +8,7 @@
 mod board;
 pub mod kinds;
 mod list;
+pub mod words;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

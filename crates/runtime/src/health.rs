@@ -61,14 +61,6 @@ impl ServiceHealth {
         self.set(Readiness::Ready);
     }
 
-    /// The reason why the service is not ready, if it is not.
-    pub fn problem(&self) -> Option<String> {
-        match self.all.0.lock().get(self.service)? {
-            Readiness::Ready => None,
-            Readiness::NotReady(reason) => Some(reason.clone()),
-        }
-    }
-
     /// Marks the service as not ready, for this reason.
     pub fn not_ready(&self, reason: impl Into<String>) {
         self.set(Readiness::NotReady(reason.into()));

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::client::flow::{limit, suspend, tls, top};
+use crate::client::flow::{limit, problems, suspend, tls, top};
 use crate::client::log::{self, stats, usage};
 use crate::client::message::{cancel, content, send, status, why};
 use crate::client::privacy::{audit, erase, whoami};
@@ -20,7 +20,10 @@ use crate::{classify, load, verify};
 pub const GROUPS: &[(&str, &[&str])] = &[
     ("Send messages", &["send", "status", "content", "events", "webhook", "tracking", "cancel"]),
     ("Look at past mail", &["log", "stats", "usage"]),
-    ("Watch and control the queue", &["top", "why", "suspend", "resume", "retry", "limit", "tls"]),
+    (
+        "Watch and control the queue",
+        &["problems", "top", "why", "suspend", "resume", "retry", "limit", "tls"],
+    ),
     ("Protect the reputation", &["reputation", "guard", "blocklist"]),
     ("Manage senders and recipients", &["domain", "suppression", "tenant", "key", "apply"]),
     ("Protect data", &["erase", "audit", "whoami"]),
@@ -78,6 +81,8 @@ pub enum Command {
     Pool(Box<pool::PoolArgs>),
     /// Show whether sources or sending domains are on blocklists.
     Blocklist(blocklist::BlocklistArgs),
+    /// Show what stops or harms mail now, and what to do.
+    Problems(problems::ProblemsArgs),
     /// Show how much mail waits, and what holds it back.
     Top(top::TopArgs),
     /// Show what a message waits for, and what would speed it up.
@@ -131,6 +136,7 @@ impl Command {
             Self::Source(args) => source::run(args).await,
             Self::Pool(args) => pool::run(args).await,
             Self::Blocklist(args) => blocklist::run(args).await,
+            Self::Problems(args) => problems::run(args).await,
             Self::Top(args) => top::run(args).await,
             Self::Why(args) => why::run(args).await,
             Self::Suspend(args) => suspend::suspend(args).await,

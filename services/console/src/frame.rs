@@ -1,10 +1,11 @@
-//! The frame around every page: the menu, the title, and the notice about the last change.
+//! The frame around every page: the menu, the title, the current problems, and the notice about the last change.
 
 use api::v1::Scope;
 use askama::Template;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 
+use crate::pages::problems;
 use crate::session::Cookie;
 use crate::view::{Html, Icon, Page, Url, link};
 use crate::visit::Visit;
@@ -60,7 +61,16 @@ struct Frame {
 }
 
 /// `page` with the menu of this visit. `route` is the pattern of its path.
-pub(crate) fn around(page: Page, visit: &Visit, route: &str, notice: Option<String>) -> Response {
+pub(crate) fn around(
+    mut page: Page,
+    visit: &Visit,
+    route: &str,
+    notice: Option<String>,
+) -> Response {
+    // They are shown here, so that a page whose calls fail has them too.
+    if ["/", "/queue"].contains(&route) {
+        page.blocks.splice(..0, problems::notices(visit));
+    }
     let first_segment = route.split('/').nth(1).unwrap_or_default();
     let section = match first_segment {
         "campaign" => "/campaigns".into(),
@@ -86,11 +96,11 @@ fn respond(frame: &Frame) -> Response {
 fn menu(visit: &Visit, section: &str) -> Menu {
     let entry = |&(name, path, icon, scope): &Entry| {
         let is_allowed = scope.map_or(visit.caller.is_admin, |scope| visit.may(scope));
+        let counter = Html::all((path == "/").then(|| problems::counter(visit)));
+        let label = html!("{}{}{}", icon, name, counter);
         is_allowed.then(|| match path == section {
-            true => {
-                html!(r#"<a href="{}" aria-current="page">{}{}</a>"#, visit.url(path), icon, name)
-            }
-            false => link(visit.url(path), html!("{}{}", icon, name)),
+            true => html!(r#"<a href="{}" aria-current="page">{}</a>"#, visit.url(path), label),
+            false => link(visit.url(path), label),
         })
     };
     let groups =

@@ -7,7 +7,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
 
-use api::v1::{Caller, ListTenantsRequest, Scope, WhoAmIRequest};
+use api::v1::{
+    Caller, ListProblemsRequest, ListProblemsResponse, ListTenantsRequest, Scope, WhoAmIRequest,
+};
 use axum::RequestExt as _;
 use axum::extract::{Form, Query, RawPathParams, Request};
 use axum::http::{Method, Uri, header};
@@ -25,6 +27,8 @@ use crate::view::Url;
 
 /// The number of tenants in the menu. The page of tenants has all.
 const MENU_TENANTS: i32 = 20;
+/// The number of problems that a page shows.
+const PAGE_PROBLEMS: u32 = 10;
 
 /// What all requests share.
 pub(crate) struct App {
@@ -56,6 +60,8 @@ pub(crate) struct Visit {
     pub(crate) tenant: String,
     /// For an admin key, the first tenants.
     pub(crate) tenants: Vec<String>,
+    /// The current problems that the key may see.
+    pub(crate) problems: ListProblemsResponse,
     pub(crate) now: Timestamp,
     /// Whether the browser says that the answer will fill a window, and not a frame.
     pub(crate) fills_window: bool,
@@ -82,6 +88,7 @@ impl Visit {
             true => first_tenants(&api).await?,
             false => Vec::new(),
         };
+        let problems = problems(&api, &caller).await;
         let path = request.uri().path().to_owned();
         let referer = request.headers().get(header::REFERER);
         let referer = referer.and_then(|referer| Uri::try_from(referer.as_bytes()).ok());
@@ -107,6 +114,7 @@ impl Visit {
             session_id,
             browser,
             tenants,
+            problems,
             fills_window,
             path,
             referer,
@@ -178,6 +186,15 @@ async fn first_tenants(api: &Client) -> Result<Vec<String>, Status> {
     let mut names: Vec<String> = tenants.into_iter().map(|tenant| tenant.name).collect();
     names.sort_by_key(|name| name != "default");
     Ok(names)
+}
+
+/// A page is worth showing without them, so an error gives none.
+async fn problems(api: &Client, caller: &Caller) -> ListProblemsResponse {
+    if !caller.is_admin && !caller.scopes().any(|scope| scope == Scope::Read) {
+        return ListProblemsResponse::default();
+    }
+    let request = ListProblemsRequest { limit: PAGE_PROBLEMS, ..Default::default() };
+    api.problems().list_problems(request).await.map(tonic::Response::into_inner).unwrap_or_default()
 }
 
 fn unreadable(rejection: impl std::fmt::Display) -> Status {

@@ -14,6 +14,7 @@ mod messages;
 pub mod metrics;
 mod operations;
 mod privacy;
+mod problems;
 mod reputation;
 mod service;
 mod sources;

@@ -12,6 +12,7 @@ pub(crate) use self::waiting::{WaitingGauges, WaitingSeries};
 
 /// Every metric of control.
 pub const METRICS: &[&Metric] = &[
+    &PROBLEMS,
     &WARM_UP_CAP,
     &WARM_UP_DELIVERED,
     &GUARD_PAUSES,
@@ -22,6 +23,15 @@ pub const METRICS: &[&Metric] = &[
     &WAITING_ESTIMATED,
 ];
 
+/// The list of problems.
+pub const PROBLEMS: Metric = Metric {
+    name: "postrider.problems",
+    kind: Kind::Gauge,
+    unit: Unit::Things("problem"),
+    labels: &["kind", "severity"],
+    about: "The [current problems](problems.md) of the installation and of all tenants. Every ingest reports the same value.",
+    question: "Is anything wrong?",
+};
 /// The daily caps of warm-ups.
 pub const WARM_UP_CAP: Metric = Metric {
     name: "postrider.warm_up.cap",

@@ -29,17 +29,18 @@ use api::v1::{
 };
 use model::{Action, Order, Tenant, Timestamp};
 use queue::QueueError;
-use runtime::ServiceHealth;
+use records::Problems;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::jobs::Jobs;
 pub(crate) use self::orders::Orders;
 pub(crate) use self::paused::Paused;
-use self::problems::problems;
+pub(crate) use self::problems::describe;
 use self::selection::{SuspendOrder, cancelled, check_provider, selection, suspension, visible};
 use self::snapshots::NO_MAIL;
 pub(crate) use self::snapshots::Snapshots;
 use self::top::TopQuery;
+use crate::problems::{head, seen_by};
 
 /// The maximum and the default number of rows in a response.
 const MAX_ROWS: u32 = 1000;
@@ -50,7 +51,7 @@ const TRAFFIC_AGE: Duration = Duration::from_secs(65);
 /// Validates and authorises requests.
 pub(crate) struct OperationsService {
     pub(crate) snapshots: Snapshots,
-    pub(crate) health: ServiceHealth,
+    pub(crate) problems: Problems,
     pub(crate) orders: Orders,
     pub(crate) jobs: Jobs,
 }
@@ -61,15 +62,19 @@ impl Operations for OperationsService {
         let caller = Caller::of(&request);
         let request = request.into_inner();
         let tenant = caller.tenant(&request.tenant)?;
+        let problems = head(seen_by(&self.problems.list(), tenant.as_ref()));
         // The only tenant may see everything, because all mail is its own.
         let tenant = tenant.filter(|own| !self.is_only_tenant(own));
         let mut violations = Violations::default();
         let by = violations.check("by", Grouping::try_from(request.by));
         let order = violations.check("order", TopOrder::try_from(request.order));
         let (by, order) = violations.finish(by.zip(order))?;
-        let problems = problems(&self.health, &self.jobs.history);
-        let (found, problems) = tokio::join!(self.snapshots.current(), problems);
-        let found = found.map_err(|error| not_counted(&error))?;
+        let found = self.snapshots.current().await.map_err(|error| match problems.first() {
+            Some(first) => {
+                unavailable_so(&error, &format!("so the waiting mail is not known. {first}"))
+            }
+            None => not_counted(&error),
+        })?;
         let query = TopQuery {
             by,
             order,

@@ -14,6 +14,7 @@ mod tenants;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::records::problems::kinds::GUARD_STOPPED;
 use access::caller::Caller;
 use api::v1::reputation_server::Reputation;
 use api::v1::{
@@ -21,7 +22,6 @@ use api::v1::{
     ListGuardPoliciesResponse, RemoveGuardPolicyRequest, RemoveGuardPolicyResponse,
     SetGuardPolicyRequest, SetGuardPolicyResponse,
 };
-use model::Timestamp;
 use tonic::{Request, Response, Status};
 
 use self::blocklists::BlocklistService;
@@ -30,10 +30,9 @@ pub(crate) use self::records::GuardRecords;
 use super::operations::{Orders, Snapshots};
 use super::sources::{Checker, from_admin};
 use crate::domains::Domains;
+use crate::problems::head;
 use crate::tenants::Tenants;
 
-/// If the guard has stored nothing for this long, it does not run.
-const MAX_SILENCE: Duration = Duration::from_secs(60);
 /// How long the checks of all sources may take, and those of all DMARC reports. What has no answer by then is unknown.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many of them run at once.
@@ -71,12 +70,14 @@ impl Reputation for ReputationService {
             true => self.sources(&position.unwrap_or_default(), now).await?,
             false => Vec::new(),
         };
+        let list = self.checker.problems.list();
+        let stopped = list.current.iter().filter(|problem| problem.kind == GUARD_STOPPED.name);
         Ok(Response::new(GetReputationResponse {
             sources,
             tenants,
             next_page_token,
             counted_at: counted_at.map(api::timestamp_to_wire),
-            problems: problems(counted_at, now),
+            problems: head(stopped.cloned()),
         }))
     }
 
@@ -122,26 +123,5 @@ impl Reputation for ReputationService {
         self.guard.remove_policy(tenant.as_ref()).await?;
         tracing::info!(tenant = name, "policy of the guard removed");
         Ok(Response::new(RemoveGuardPolicyResponse {}))
-    }
-}
-
-fn problems(counted_at: Option<Timestamp>, now: Timestamp) -> Vec<String> {
-    let is_running =
-        counted_at.is_some_and(|at| now.duration_since(at).unsigned_abs() < MAX_SILENCE);
-    let problem = "The guard does not run, so no results are counted and no mail is paused. The log of ingest says why.";
-    Vec::from_iter((!is_running).then(|| problem.to_owned()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_silent_guard_is_a_problem() {
-        let now = Timestamp::UNIX_EPOCH + MAX_SILENCE;
-        assert_eq!(problems(Some(now), now), [""; 0]);
-        for counted_at in [None, Some(Timestamp::UNIX_EPOCH)] {
-            assert!(problems(counted_at, now).concat().contains("The guard does not run"));
-        }
     }
 }

@@ -14,6 +14,7 @@ use api::v1::dmarc_reports_server::DmarcReportsServer;
 use api::v1::limits_server::LimitsServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
+use api::v1::problems_server::ProblemsServer;
 use api::v1::reputation_server::ReputationServer;
 use api::v1::sources_server::SourcesServer;
 use api::v1::suppressions_server::SuppressionsServer;
@@ -27,7 +28,7 @@ use model::{Clock, DirectoryRecord};
 use queue::Queue;
 use records::{Directory, Erasures, Feed, Leader};
 use redis_state::History;
-use runtime::{ServiceHealth, Tasks};
+use runtime::Tasks;
 use telemetry::Metrics;
 use tonic::codec::CompressionEncoding;
 use tonic::service::Routes;
@@ -39,6 +40,7 @@ use crate::limits::LimitsService;
 use crate::messages::MessagesService;
 use crate::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::privacy::follow_erasures;
+use crate::problems::{Checks, ProblemsService};
 use crate::reputation::blocklists::BlocklistService;
 use crate::reputation::dmarc::DmarcService;
 use crate::reputation::{GuardRecords, ReputationService};
@@ -84,7 +86,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let erasures;
     (erasures, deps.history) = follow_erasures(&deps.records, deps.history.clone()).await;
     let Deps { queue, records, history, clock, metrics, .. } = &deps;
-    let Access { directory, keys, memory, health } = access;
+    let Access { directory, keys, memory, .. } = access;
     let feed = Feed::new(queue, erasures.clone(), directory.clone());
     let leader = Leader::start(records, "control", clock, tasks).await;
     let domains = domains::start(
@@ -101,7 +103,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let suppressions =
         suppressions::start(list, queue, feed.clone(), history, Arc::clone(clock), memory, tasks)
             .await?;
-    let operations = operations(&deps, tenants.clone(), health.clone(), tasks).await?;
+    let operations = operations(&deps, tenants.clone(), tasks).await?;
     let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
     let webhooks = webhooks::start(queue, records, tenants.clone(), sealer, dialable).await;
     let remover = Remover {
@@ -127,6 +129,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     Ok(services
         .add_service(sources(&deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
+        .add_service(problems(&deps, &operations, blocklists.clone(), tasks).await)
         .add_service(BlocklistsServer::new(blocklists.clone()))
         .add_service(DmarcReportsServer::new(dmarc.clone()))
         .add_service(reputation(&deps, &operations, blocklists, dmarc))
@@ -148,7 +151,6 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
 async fn operations(
     deps: &Deps,
     tenants: Tenants,
-    health: ServiceHealth,
     tasks: &Tasks,
 ) -> anyhow::Result<OperationsService> {
     let classifier = Classifier::builtin().context("read the built-in classification rules")?;
@@ -159,11 +161,13 @@ async fn operations(
         longest_stay: deps.longest_stay,
         tasks: tasks.clone(),
     };
-    let (snapshots, taking) = Snapshots::follow(&deps.queue, &orders, &deps.metrics);
+    let problems = deps.records.problems();
+    let (snapshots, taking) =
+        Snapshots::follow(&deps.queue, &orders, &deps.metrics, problems.local_reporter());
     tasks.keep("count waiting mail", taking);
     Ok(OperationsService {
         snapshots,
-        health,
+        problems: problems.clone(),
         orders,
         jobs: Jobs {
             queue: deps.queue.clone(),
@@ -175,6 +179,30 @@ async fn operations(
             guard: GuardRecords::new(deps.records.follow().await, &deps.metrics),
         },
     })
+}
+
+/// Builds the service `Problems`, and starts the checks of shared state.
+async fn problems(
+    deps: &Deps,
+    operations: &OperationsService,
+    blocklists: BlocklistService,
+    tasks: &Tasks,
+) -> ProblemsServer<ProblemsService> {
+    let problems = deps.records.problems();
+    let checks = Checks {
+        problems: problems.clone(),
+        queue: deps.queue.clone(),
+        tenants: operations.jobs.tenants.clone(),
+        webhooks: deps.records.follow().await,
+        guard: operations.jobs.guard.clone(),
+        blocklists,
+        history: deps.history.clone(),
+        log: deps.log.clone(),
+        checker: checker(deps),
+        publishing: deps.domains.publishing.clone(),
+    };
+    checks.start(tasks);
+    ProblemsServer::new(ProblemsService::start(problems, &deps.queue, &deps.metrics, tasks))
 }
 
 fn sources(
@@ -199,6 +227,7 @@ fn checker(deps: &Deps) -> Checker {
         queue: deps.queue.clone(),
         dns: Arc::clone(&deps.domains.dns),
         spf_include: publishing.map(|names| names.spf_include.clone()),
+        problems: deps.records.problems().clone(),
     }
 }
 

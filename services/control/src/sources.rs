@@ -120,8 +120,9 @@ impl Sources for SourcesService {
         if !plan.has_source(source.as_str()) {
             return Err(not_found("SOURCE_NOT_FOUND", "source", source.as_str()));
         }
-        let checked = self.checker.check(&source, plan.sources.get(&source), &to);
-        checked.await.map(Response::new)
+        let mut checked = self.checker.check(&source, plan.sources.get(&source), &to).await?;
+        checked.findings.extend(self.checker.blocks(source.as_str(), &plan));
+        Ok(Response::new(checked))
     }
 
     async fn list_pools(

@@ -30,6 +30,9 @@ use self::endpoints::{Found, outbox};
 use crate::answer::page::Page;
 use crate::tenants::Tenants;
 
+/// The detail of a webhook that its owner has switched off.
+pub(crate) const ON_REQUEST: &str = "switched off on request";
+
 /// Longer than the longest timeout of a request to an endpoint.
 const TEST_TIMEOUT: Duration = Duration::from_secs(35);
 

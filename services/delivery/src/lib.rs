@@ -16,6 +16,7 @@
 //! - `job`: a job in progress, and the locks that keep it from being sent twice.
 //! - `limiter`: the limits of each provider, and of the sending domains that it slows.
 //! - `inspect`: answers the queries of `postrider top` and `postrider why`.
+//! - `problems`: reports what only a worker sees to the list of problems.
 //! - `service` and `background`: start and stop the tasks, with [`config`] and [`metrics`].
 //!
 //! Invariants:
@@ -34,6 +35,7 @@ mod limiter;
 mod message;
 pub mod metrics;
 mod policy;
+mod problems;
 mod pull;
 mod service;
 mod session;

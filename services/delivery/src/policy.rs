@@ -71,6 +71,11 @@ impl Policies {
         })
     }
 
+    /// The first need of DANE that the resolvers do not meet, if there is one.
+    pub(crate) fn missing_for_dane(&self) -> Option<routing::Need> {
+        self.dane.missing()
+    }
+
     /// Changes `placement` so that it obeys the policies of the job's domain.
     pub(crate) async fn apply(
         &self,

@@ -35,6 +35,7 @@ use crate::message::bodies::Bodies;
 use crate::message::signatures::Signatures;
 use crate::metrics::{self, Tally};
 use crate::policy::Policies;
+use crate::problems;
 use crate::pull::intake::Intake;
 use crate::pull::owned_lanes::OwnedLanes;
 use crate::session::outgoing::Hook;
@@ -42,6 +43,7 @@ use crate::session::refusal_warnings::RefusalWarnings;
 use crate::session::sender::Sender;
 use crate::session::standings::Standings;
 use crate::settle::failures::FailureRecorder;
+use crate::settle::troubles::Troubles;
 use crate::settle::{MAX_OVERFLOW_WRITES, REDIS_FLUSH_TIMEOUT, Settler};
 use crate::sites::Sites;
 use crate::sources::Sources;
@@ -96,6 +98,8 @@ impl Delivery {
         let Self { config, deps, connector } = self;
         let (queue, history) = (deps.queue.clone(), deps.history.clone());
         let (health, measured) = (deps.health.clone(), deps.metrics.clone());
+        let list = deps.records.problems().clone();
+        let dns = routing::Records::new(config.dns_servers.clone()).context("prepare DNS")?;
         let tasks = Tasks::new(shutdown.child());
         let (background, queue_state) =
             Background::start(&queue, &deps.records, tasks.shutdown()).await;
@@ -106,6 +110,7 @@ impl Delivery {
         let (sites, in_progress) = (intake.sites.clone(), intake.duplicates.clone());
         tasks.keep_draining("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
         serve_inspection(&queue, &intake, members, &measured, &tasks);
+        tasks.keep("report problems", problems::report(Arc::clone(&intake), dns, list));
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
         observe(&queue, sites.clone(), health, measured, &tasks);
@@ -199,6 +204,7 @@ async fn assemble(
         tally: Tally::new(&metrics, config.named_providers()),
         traces,
         traffic: Arc::default(),
+        troubles: Troubles::default(),
         shutdown: tasks.shutdown().clone(),
     });
     let signatures = Signatures::new(queue_state.directory, sealer, tasks.clone());

@@ -10,6 +10,7 @@
 pub(crate) mod failures;
 pub(crate) mod trace;
 pub(crate) mod traffic;
+pub(crate) mod troubles;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -85,6 +86,7 @@ pub(crate) struct Settler {
     pub(crate) traces: Traces,
     /// Recent results, for operators.
     pub(crate) traffic: Arc<Traffic>,
+    pub(crate) troubles: troubles::Troubles,
     pub(crate) shutdown: Shutdown,
 }
 
@@ -111,6 +113,7 @@ impl Settler {
         self.tally.settled(&active, event);
         trace::record(&self.traces, &active, event);
         self.traffic.record_attempt(event);
+        self.troubles.record(event, |provider| self.tally.label(provider) != telemetry::OTHER);
         let settled = match event.next_attempt_at {
             Some(at) => {
                 drop(signal);

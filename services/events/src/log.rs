@@ -6,6 +6,7 @@
 //! Invariant: an event is written, or it is inside a recorded gap.
 
 mod entry;
+mod fullness;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use records::{Batch, Feed};
 use runtime::Tasks;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use self::fullness::Fullness;
 use crate::Deps;
 use crate::forgotten::{Applied, Forgotten};
 use crate::metrics::LogTally;
@@ -40,6 +42,7 @@ struct Log {
     forgotten: Forgotten,
     clock: Arc<dyn Clock>,
     tally: Arc<LogTally>,
+    fullness: Fullness,
 }
 
 /// Starts the task that writes the log. Shutdown ends it at once: an open transaction is then written again.
@@ -51,7 +54,8 @@ pub(crate) fn start(
     deps: &Deps,
     tasks: &Tasks,
 ) {
-    let log = Log { log, feed, forgotten, clock: Arc::clone(&deps.clock), tally };
+    let fullness = Fullness::new(deps.records.problems().reporter());
+    let log = Log { log, feed, forgotten, clock: Arc::clone(&deps.clock), tally, fullness };
     tasks.keep("write the message log", log.run());
 }
 
@@ -80,6 +84,7 @@ impl Log {
             self.tally.advance(time);
         }
         let Some(mut writer) = writer else {
+            self.fullness.stand_by();
             return Ok(());
         };
         tracing::info!("this process writes the message log");
@@ -154,6 +159,7 @@ impl Log {
                 return Ok(());
             };
             self.tally.checked(&size);
+            self.fullness.checked(&size);
             for Removed { tenant, store, bytes } in &size.removed {
                 tracing::info!(
                     tenant,

@@ -12,6 +12,7 @@
 //! The other modules:
 //!
 //! - `certificate`: the TLS certificate of all listeners.
+//! - `problems`: the problems of NATS and Redis, for the list of problems.
 //! - `audit`: records who has changed or exported what.
 //! - `bounce_mail`: notifies SMTP senders of messages that failed later.
 //! - `service`: starts and stops everything, with [`config`] and [`metrics`].
@@ -27,9 +28,11 @@ mod content;
 mod grpc;
 mod http;
 pub mod metrics;
+mod problems;
 mod service;
 mod smtp;
 
 pub use certificate::check_certificate;
 pub use http::openapi;
+pub use problems::storage_problem;
 pub use service::{Deps, Ingest};

@@ -94,12 +94,7 @@ impl Ingest {
         let keys = Arc::new(Keys::new(config.keys(), directory.clone(), history, clock));
         let flush_uses = Arc::clone(&keys).flush_uses(tasks.shutdown().clone());
         tasks.keep_draining("keep uses of API keys", flush_uses);
-        Access {
-            directory,
-            keys,
-            memory: Arc::new(Memory::new(config.memory)),
-            health: deps.health.clone(),
-        }
+        Access { directory, keys, memory: Arc::new(Memory::new(config.memory)) }
     }
 
     /// Serves mail, and the other calls of the API in `routes`, until the shutdown of `tasks`. Then finishes the open

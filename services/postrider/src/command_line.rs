@@ -54,7 +54,7 @@ enum Verb {
     Service(Service),
     #[command(flatten)]
     Client(Box<Client>),
-    /// Check everything that a service needs. Says what to correct. Run it on the machine of the service.
+    /// Show the current problems, and check everything that a service needs. Says what to correct. Run it on the machine of the service.
     Doctor(doctor::DoctorArgs),
 }
 

@@ -1,24 +1,26 @@
-//! `postrider doctor`: checks everything that a service needs, on its machine and with its configuration.
+//! `postrider doctor`: shows the list of problems, and tries from this machine what a service needs.
 //!
 //! Changes nothing, except that it creates missing tables of the message log. Each result has one sentence about the problem, and one about what to do.
 
 mod database;
 mod files;
 mod network;
+mod problems;
 mod servers;
-mod services;
 mod sources;
 
+use std::collections::HashSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use cli::Output;
 use cli::print::{Cell, Column, Page, Table, print};
-use model::Domain;
+use model::{Domain, Problem, Severity};
 use serde_json::json;
 
 use crate::config::Config;
+use crate::serve::machine::Machine;
 
 /// The time limit of one check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -48,34 +50,53 @@ enum Grade {
 /// The result of one check.
 #[derive(Debug)]
 struct Finding {
-    about: &'static str,
+    about: String,
     grade: Grade,
     found: String,
     /// The next step for the operator. Empty if `found` names it, or if nothing is wrong.
-    remedy: &'static str,
+    remedy: String,
+    /// The id of the problem that it shows. Of several findings with one id, only the first is printed.
+    problem: Option<String>,
 }
 
 impl Finding {
-    fn fine(about: &'static str, found: impl ToString) -> Self {
+    fn fine(about: &str, found: impl ToString) -> Self {
         Self::new(about, Grade::Fine, found, "")
     }
 
-    fn new(about: &'static str, grade: Grade, found: impl ToString, remedy: &'static str) -> Self {
-        Self { about, grade, found: found.to_string(), remedy }
+    fn new(about: &str, grade: Grade, found: impl ToString, remedy: &str) -> Self {
+        let (about, remedy) = (about.to_owned(), remedy.to_owned());
+        Self { about, grade, found: found.to_string(), remedy, problem: None }
+    }
+
+    fn of(problem: Problem) -> Self {
+        let grade = match problem.severity {
+            Severity::Warning => Grade::Doubtful,
+            Severity::Critical => Grade::Bad,
+        };
+        let tenant = problem.tenant.as_ref().map(|tenant| format!("Tenant {tenant}: "));
+        let found = format!("{}{} {}", tenant.unwrap_or_default(), problem.summary, problem.effect);
+        let finding = Self::new(&problem.kind, grade, found, &problem.remedy);
+        Self { problem: Some(problem.id()), ..finding }
     }
 }
 
 /// Exit codes: 0 nothing is bad, 1 something is.
 pub(crate) async fn run(config: &Config, args: &DoctorArgs) -> anyhow::Result<ExitCode> {
-    let (queue, services, redis, log, network) = tokio::join!(
+    let (queue, listed, redis, log, network) = tokio::join!(
         with_timeout("nats", servers::nats(config)),
-        services::check(config),
+        problems::check(config),
         with_timeout("redis", servers::redis(config)),
         database::check(config),
         ways_out(config, &args.to),
     );
-    let parts = [files::check(config), queue, redis, log, services, network];
-    let findings: Vec<Finding> = parts.into_iter().flatten().collect();
+    // They are also known while no process runs.
+    let own = Machine::of(config).with_ingest(config).with_delivery(config).problems();
+    let own = own.into_iter().map(Finding::of).collect();
+    let parts = [files::check(config), queue, redis, log, network, own, listed];
+    let mut findings: Vec<Finding> = parts.into_iter().flatten().collect();
+    let mut shown = HashSet::new();
+    findings.retain(|finding| finding.problem.clone().is_none_or(|id| shown.insert(id)));
     match args.output {
         Output::Text => Page::new().table(&table(&findings)).print()?,
         Output::Json => findings.iter().try_for_each(|finding| {
@@ -131,9 +152,9 @@ fn table(findings: &[Finding]) -> Table {
     use Column::{Prose, Text};
     let mut table = Table::new([Text("STATUS"), Text("CHECK"), Prose("RESULT")]);
     for finding in findings {
-        let (about, found) = (Cell::new(finding.about), Cell::new(&finding.found));
+        let (about, found) = (Cell::new(&finding.about), Cell::new(&finding.found));
         table.row([Cell::state(word(finding.grade)), about, found]);
-        table.note(Prose("to fix"), finding.remedy);
+        table.note(Prose("to fix"), &finding.remedy);
     }
     table
 }

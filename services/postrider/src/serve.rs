@@ -2,6 +2,7 @@
 
 pub(crate) mod deps;
 pub mod health_port;
+pub(crate) mod machine;
 mod suppressions;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -23,6 +24,7 @@ use records::Records;
 use runtime::{Shutdown, Tasks};
 
 use self::health_port::Observed;
+use self::machine::Machine;
 use crate::command_line::Additions;
 use crate::config::Config;
 use crate::local::{Embedded, Playground};
@@ -81,6 +83,11 @@ pub(crate) async fn ingest(
     let background = Tasks::outliving(&shutdown);
     let queue = deps::queue(&config, &background, &shutdown).await?;
     let records = Records::new(&queue, &background, &shutdown);
+    Machine::of(&config).with_ingest(&config).watch(
+        records.problems(),
+        &observed.metrics,
+        &background,
+    );
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
     let (deps, control) = deps::api(&config, &records, &suppressions, &observed, &shutdown).await?;
     let ingest = Ingest::bind(config.ingest, deps).await?;
@@ -110,6 +117,11 @@ pub(crate) async fn delivery(
     let background = Tasks::outliving(&shutdown);
     let queue = deps::queue(&config, &background, &shutdown).await?;
     let records = Records::new(&queue, &background, &shutdown);
+    Machine::of(&config).with_delivery(&config).watch(
+        records.problems(),
+        &observed.metrics,
+        &background,
+    );
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
     let hook = additions.hook;
     let deps =
@@ -128,6 +140,7 @@ pub(crate) async fn feedback(
     let background = Tasks::outliving(&shutdown);
     let queue = deps::queue_of_feedback(&config, &observed, &background, &shutdown).await?;
     let records = Records::new(&queue, &background, &shutdown);
+    Machine::of(&config).watch(records.problems(), &observed.metrics, &background);
     let deps = deps::feedback(&config, &records, &observed).await?;
     let deps = deps.context("use domains.return_path_host")?;
     let ended = Feedback::bind(config.feedback, deps).await?.run(shutdown).await;
@@ -153,6 +166,7 @@ pub(crate) async fn events(
     let background = Tasks::outliving(&shutdown);
     let queue = deps::queue(&config, &background, &shutdown).await?;
     let records = Records::new(&queue, &background, &shutdown);
+    Machine::of(&config).watch(records.problems(), &observed.metrics, &background);
     let deps = deps::events(&config, &records, &observed)?;
     let ended = events::run(config.events, deps, shutdown).await;
     close(&queue, &background).await.and(ended)
@@ -242,6 +256,8 @@ async fn services(
     let services = Tasks::new(shutdown.clone());
     let queue = deps::queue(&config, &background, &shutdown).await?;
     let records = Records::new(&queue, &background, &shutdown);
+    let machine = Machine::of(&config).with_ingest(&config).with_delivery(&config);
+    machine.watch(records.problems(), &observed.metrics, &background);
     let feedback = match deps::feedback(&config, &records, &observed).await? {
         Some(deps) => Some(Feedback::bind(config.feedback.clone(), deps).await?),
         None => None,

@@ -3,22 +3,13 @@
 //! Each fault happens in an installation of its own. All share one Prometheus with a healthy
 //! installation and another program, so a rule fails if it mixes them.
 
-mod incidents;
-
 use std::fmt::Write as _;
 
-use control::metrics::WAITING_OLDEST;
-use delivery::metrics::tls::DNSSEC_MISSING;
-use delivery::metrics::{LOCAL_LIMITS, OUTCOMES, TENANT_OUTCOMES};
-use feedback::metrics::TENANT_EVENTS;
-use ingest::metrics::{
-    CERTIFICATE_VALIDITY, DEGRADED_DOMAINS, MISSING_COPIES, QUEUE_USAGE, READER_LAG, READER_LOSING,
-    RECIPIENTS, REDIS_USAGE, STREAM_USAGE,
-};
+use delivery::metrics::OUTCOMES;
 use postrider::health_port::READY;
 use telemetry::process::UPTIME;
 
-use super::alerts::series;
+use super::alerts::{problem, series};
 use super::rules::{Alert, Recording, quoted};
 
 /// How metrics reach Prometheus.
@@ -29,7 +20,7 @@ enum Transport {
 }
 
 /// Parts of the names of ingest's series.
-const INGEST_WORDS: [&str; 5] = ["ingest", "_queue_", "_stream_", "_redis_", "postrider_events_"];
+const INGEST_WORDS: [&str; 2] = ["ingest", "postrider_problems"];
 
 /// A query, and its value after two hours.
 type Check = (String, u8);
@@ -47,11 +38,7 @@ pub(crate) fn tests(alerts: &[Alert]) -> String {
         let (faulty, mut checks) = faults(alerts, transport);
         checks.push(never_fires(",job!~\"Postrider.*\""));
         let name = format!("{transport:?}, each fault fires its alert in its own installation");
-        add_test(&mut file, &name, &[quiet.clone(), faulty].concat(), &checks);
-
-        let (troubled, checks) = incidents::all(transport);
-        let name = format!("{transport:?}, each incident fires its alerts and no others");
-        add_test(&mut file, &name, &[quiet, troubled].concat(), &checks);
+        add_test(&mut file, &name, &[quiet, faulty].concat(), &checks);
     }
     let checks = [fires("alertname=\"PostriderNoMetrics\"")];
     add_test(&mut file, "no metrics arrive", &other_program(), &checks);
@@ -92,7 +79,6 @@ fn installed(recording: &Recording, namespace: &str, transport: Transport) -> Re
             Transport::Scrape => "",
             Transport::Otlp if INGEST_WORDS.into_iter().any(has) => "-ingest",
             Transport::Otlp if has("feedback") => "-feedback",
-            Transport::Otlp if has("\"events\"") => "-events",
             Transport::Otlp => "-delivery",
         };
         let job = format!("{{job=\"{namespace}/postrider{suffix}\",");
@@ -112,60 +98,24 @@ fn other_program() -> Recording {
 
 /// A healthy installation.
 fn healthy() -> Recording {
-    [healthy_traffic(), healthy_gauges()].concat()
-}
-
-fn healthy_traffic() -> Recording {
     let mail = "provider=\"google\",class=\"bulk\",outcome";
     let grey = "provider=\"other\",class=\"bulk\",outcome";
     vec![
         (series(&READY, "service=\"ingest\""), "1x150"),
         (series(&READY, "service=\"delivery\""), "1x150"),
-        (series(&RECIPIENTS, "class=\"bulk\",outcome=\"accepted\""), "0+100x150"),
-        (series(&OUTCOMES, &format!("{mail}=\"delivered\"")), "0+98x150"),
-        (series(&OUTCOMES, &format!("{mail}=\"deferred\"")), "0+2x150"),
-        (series(&OUTCOMES, &format!("{mail}=\"quarantined\"")), "0x150"),
-        (series(&TENANT_OUTCOMES, "tenant=\"acme\",outcome=\"delivered\""), "0+98x150"),
-        (series(&TENANT_EVENTS, "tenant=\"acme\",kind=\"complained\""), "0x140 1x10"),
-        // Bounces from before Prometheus began to record.
-        (series(&TENANT_OUTCOMES, "tenant=\"globex\",outcome=\"bounced\""), "500x150"),
-        (series(&QUEUE_USAGE, ""), "0.2x150"),
-        (series(&MISSING_COPIES, "stream=\"EVENTS\""), "0x150"),
-        (series(&LOCAL_LIMITS, ""), "0x150"),
-        (series(&UPTIME, ""), "0+60x150"),
         (series(&READY, "service=\"feedback\""), "1x150"),
         // A worker that was replaced.
         (series(&READY, "service=\"delivery\",instance=\"old\""), "1x30"),
-        (series(&TENANT_OUTCOMES, "tenant=\"acme\",outcome=\"bounced\""), "0+2x150"),
+        (series(&UPTIME, ""), "0+60x150"),
+        (series(&OUTCOMES, &format!("{mail}=\"delivered\"")), "0+98x150"),
+        (series(&OUTCOMES, &format!("{mail}=\"deferred\"")), "0+2x150"),
         // A provider that greylists every message.
         (series(&OUTCOMES, &format!("{grey}=\"delivered\"")), "0+10x150"),
         (series(&OUTCOMES, &format!("{grey}=\"deferred\"")), "0+10x150"),
+        (problem("disk_full", "critical"), "0x150"),
+        // A warning that passed.
+        (problem("mail_bounces", "warning"), "0x50 1x2 0x100"),
     ]
-}
-
-/// The gauges of a healthy installation. Some are high without a fault.
-fn healthy_gauges() -> Recording {
-    vec![
-        (oldest("transactional", "queued"), "1x150"),
-        (oldest("transactional", "scheduled"), "0+60x150"),
-        (oldest("transactional", "deferred"), "0+60x150"),
-        (oldest("bulk", "rate"), "0+60x150"),
-        (series(&STREAM_USAGE, "stream=\"EVENTS\""), "1x150"),
-        (series(&STREAM_USAGE, "stream=\"B-h0\""), "0.1x150"),
-        (series(&REDIS_USAGE, ""), "0.5x150"),
-        (series(&READER_LAG, "reader=\"timelines\""), "1x150"),
-        (series(&READER_LOSING, "reader=\"timelines\""), "0x150"),
-        (series(&CERTIFICATE_VALIDITY, ""), "2592000-60x150"),
-        // A resolver that was restarted.
-        (series(&DNSSEC_MISSING, "need=\"valid signatures\""), "0x50 1x2 0x100"),
-        // A record that was wrong for a few minutes.
-        (series(&DEGRADED_DOMAINS, "tenant=\"acme\""), "0x50 1x10 0x90"),
-    ]
-}
-
-/// The series of the oldest waiting mail for one provider.
-fn oldest(class: &str, reason: &str) -> String {
-    series(&WAITING_OLDEST, &format!("provider=\"google\",class=\"{class}\",reason=\"{reason}\""))
 }
 
 fn add_test(file: &mut String, name: &str, input: &Recording, checks: &[Check]) {

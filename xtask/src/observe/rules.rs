@@ -10,7 +10,7 @@ pub(crate) type Recording = Vec<(String, &'static str)>;
 
 /// An alert and its runbook.
 pub(crate) struct Alert {
-    /// "PostriderNoWorker".
+    /// "PostriderNoIngest".
     pub(crate) name: &'static str,
     /// The condition under which it fires.
     pub(crate) query: String,

@@ -7,7 +7,8 @@ use std::time::Duration;
 use model::{Problem, Timestamp, escape_line};
 use uuid::Uuid;
 
-use super::{ProblemList, kinds};
+use super::ProblemList;
+use super::kinds::has_lasted;
 
 /// The problems of another process end this long after its last report.
 const REPORT_TTL: Duration = Duration::from_secs(15);
@@ -111,11 +112,6 @@ fn merge(problems: impl Iterator<Item = Problem>) -> HashMap<String, Problem> {
         merged.insert(id, problem);
     }
     merged
-}
-
-fn has_lasted(problem: &Problem, now: Timestamp) -> bool {
-    let delay = kinds::find(&problem.kind).map_or(Duration::ZERO, |kind| kind.delay);
-    problem.since + delay <= now
 }
 
 /// The problem with each text as one line of limited length.

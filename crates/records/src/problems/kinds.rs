@@ -1,4 +1,4 @@
-//! Every kind of problem. The table in docs/problems.md is generated from this one.
+//! Every kind of problem. The table in docs/runbooks/problems.md is generated from this one.
 //!
 //! To add a kind, add its row here, and report `KIND.about(subject, summary)` where its cause is seen.
 
@@ -48,6 +48,12 @@ pub fn find(name: &str) -> Option<&'static Kind> {
     ALL.iter().copied().find(|kind| kind.name == name)
 }
 
+/// Whether the cause of `problem` has lasted long enough to be listed.
+pub fn has_lasted(problem: &Problem, now: Timestamp) -> bool {
+    let delay = find(&problem.kind).map_or(Duration::ZERO, |kind| kind.delay);
+    delay.is_zero() || problem.since.saturating_add(delay).is_ok_and(|due| due <= now)
+}
+
 /// Each row is `CONSTANT = grade(name, delay in seconds, when, effect, remedy);`. An outage is critical and stops mail.
 macro_rules! kinds {
     ($($constant:ident = $grade:ident($name:literal, $delay:literal, $when:literal, $effect:literal, $remedy:literal);)*) => {
@@ -70,19 +76,192 @@ macro_rules! kinds {
 }
 
 kinds! {
+    // The queue.
     NATS_DOWN = outage("nats_down", 15,
         "A process has no connection to a nats-server.",
         "New mail is refused, and waiting mail is not sent.",
         "Start the nats-server, or correct `nats.servers`; a firewall may be in the way.");
     DISK_FULL = outage("disk_full", 0,
-        "No nats-server can write.",
+        "No nats-server can write, because its disk is full or broken.",
         "New mail is refused, and waiting mail is not sent.",
-        "Free space on the disk, and then restart the nats-server: `systemctl restart postrider-nats` after `postrider init`.");
+        "Free space on the disk, and then restart the nats-server: `systemctl restart postrider-nats` if you installed with `postrider init`. \
+         On Kubernetes, delete its pod. With `--embedded`, restart Postrider.");
+    QUEUE_UNAVAILABLE = outage("queue_unavailable", 30,
+        "A nats-server is connected, but JetStream does not answer.",
+        "New mail is refused, and waiting mail is not sent.",
+        "Start the nats-servers that are down: more than half of them must run. If all run, read their logs.");
+    QUEUE_UNSAFE = outage("queue_unsafe", 0,
+        "A nats-server could lose accepted mail in a power cut.",
+        "New mail is refused.",
+        "Correct that nats-server's configuration, and restart it.");
+    STORAGE_FULL = outage("storage_full", 0,
+        "A nats-server has used 80 % of its `max_file_store`.",
+        "New mail is refused, and waiting mail is still sent.",
+        "Raise max_file_store if the disk has more space, or see with `postrider top` which mail waits.");
+    STORAGE_FILLS = warning("storage_fills", 30,
+        "A nats-server has used 70 % of its `max_file_store`.",
+        "At 80 %, new mail is refused.",
+        "Raise max_file_store if the disk has more space, or see with `postrider top` which mail waits.");
+    DISK_FILLS = warning("disk_fills", 0,
+        "A disk in `health.disks` has less than 10 % free, and less than 50 GiB. At a third of that, it is critical.",
+        "When the disk is full, new mail is refused and nothing is sent.",
+        "Free space on the disk, or enlarge it. If the message log takes the space, lower `message_log.max_bytes`.");
+    STREAM_FILLS = warning("stream_fills", 30,
+        "A stream that refuses entries when it is full is 80 % full.",
+        "When it is full, it refuses new entries, such as mail or bounces.",
+        "Start the processes that read it, or raise `nats.ready_bytes` for mail and `nats.event_bytes` for the rest.");
+    REPLICAS_MISSING = warning("replicas_missing", 90,
+        "Streams have fewer current replicas than `nats.replicas`.",
+        "Mail can be lost if another nats-server fails.",
+        "Start the server that is down, and restart no other before it has caught up.");
+    READER_LAGS = warning("reader_lags", 0,
+        "A reader of the events is 10 minutes behind.",
+        "Mail is sent, but statuses, suppressions or webhooks are late.",
+        "Start the service that the reader belongs to, or repair what its log names.");
+    EVENTS_LOST = critical("events_lost", 0,
+        "Events were removed before a reader had applied them, within the last day.",
+        "Mail is sent, but some statuses, suppressions or webhooks are missing for good.",
+        "Repair the reader, and raise `nats.event_bytes`.");
 
+    // Redis and PostgreSQL.
+    REDIS_DOWN = critical("redis_down", 15,
+        "Ingest or a worker gets no answer from Redis.",
+        "Mail is sent, but its status is not stored, and a repeated call may send it twice.",
+        "Start Redis, or correct `redis.url`. `postrider doctor` shows the error.");
+    REDIS_FULL = critical("redis_full", 0,
+        "Redis has used all of its `maxmemory`.",
+        "Mail is sent, but its status is not stored, and a repeated call may send it twice.",
+        "Raise maxmemory in the configuration of Redis, or lower `redis.retention`. Do not turn on eviction.");
+    REDIS_FILLS = warning("redis_fills", 30,
+        "Redis has used 80 % of its memory.",
+        "When it is full, statuses are not stored, and a repeated call may send mail twice.",
+        "Raise maxmemory in the configuration of Redis, or lower `redis.retention`. Do not turn on eviction.");
+    LOG_DOWN = warning("log_down", 30,
+        "The database of the message log does not answer.",
+        "Mail is sent, but search and statistics do not work.",
+        "Start PostgreSQL, free its disk, or correct `message_log.url`. The log then catches up.");
+    LOG_LAGS = warning("log_lags", 45,
+        "The message log is 5 minutes behind.",
+        "Mail is sent, but search and statistics lack recent mail.",
+        "Read the log of the events service. If it names no error, the database needs more memory or a faster disk.");
+    LOG_GAP = warning("log_gap", 0,
+        "The message log has missed events within the last 7 days.",
+        "Mail was not affected, but search and statistics lack some of it.",
+        "Raise `nats.event_bytes` or `nats.event_age`, so that events outlast the next outage of the database.");
+    LOG_FULL = warning("log_full", 0,
+        "The message log takes 95 % of `message_log.max_bytes`, or has removed data for it within the last day.",
+        "Mail is sent, but kept content and old mail leave the log before their retention ends.",
+        "Raise `message_log.max_bytes` if the disk has room, or shorten `message_log.retention`.");
+
+    // Processes.
+    NO_WORKER = outage("no_worker", 30,
+        "No worker is running.",
+        "Mail is accepted and stored, but none is sent.",
+        "Start `postrider delivery`.");
+    WORKER_FROZEN = critical("worker_frozen", 30,
+        "A worker is connected, but does not answer.",
+        "Its mail waits.",
+        "Restart the worker whose `/livez` does not answer, or give its machine more CPU.");
+    NO_FEEDBACK = critical("no_feedback", 30,
+        "`domains.return_path_host` is set, and no feedback service is running.",
+        "Bounces and complaints by mail are not received, and unsubscribe links and tracked links do not work.",
+        "Start `postrider feedback` on the machines of `domains.return_path_host`.");
+    NO_EVENTS_SERVICE = warning("no_events_service", 30,
+        "There is a message log or a webhook, and no events service is running.",
+        "Mail is sent, but webhooks and the message log wait.",
+        "Start `postrider events-service`.");
+    GUARD_STOPPED = warning("guard_stopped", 45,
+        "The guard has counted nothing for a minute.",
+        "Mail with too many dead addresses or complaints is not paused.",
+        "Read the log of ingest, which says why.");
+    CERTIFICATE_EXPIRES = warning("certificate_expires", 0,
+        "A certificate in `ingest.tls` or `delivery.trusted_roots` expires within 14 days. Afterwards it is critical.",
+        "After it has expired, connections that check it fail.",
+        "Renew it. Ingest reloads its own certificate; after a change of `delivery.trusted_roots`, restart the workers.");
+    CERTIFICATE_WRONG = warning("certificate_wrong", 15,
+        "The files in `ingest.tls` cannot be used, or an authority has issued the certificate for another name than `ingest.smtp.hostname`.",
+        "Clients that check the certificate cannot submit mail, now or after a restart.",
+        "Put the right certificate and key into the files of `ingest.tls`. Ingest reloads them.");
+
+    // The way out.
+    DNS_DOWN = critical("dns_down", 15,
+        "A worker's lookups fail, and its resolvers answer no other query either.",
+        "Known routes are used for up to 6 hours, and other mail waits.",
+        "Repair the resolvers, or set `delivery.dns_servers` to others. Then run `postrider retry` for the mail that waits.");
+    DNSSEC_FAILS = warning("dnssec_fails", 60,
+        "No resolver of a worker answers the queries that DANE needs.",
+        "Mail waits if its domain is known to have TLSA records, and otherwise goes without DANE.",
+        "Add a resolver with DNSSEC by UDP and TCP, such as unbound, to `delivery.dns_servers`, and check the clock. Or set `delivery.tls.dane` to off.");
+    DNS_RECORD_WRONG = critical("dns_record_wrong", 60,
+        "A DNS record of the installation is missing or wrong: its SPF record, the address of its return path host, or the name of a source.",
+        "Receivers may refuse the mail, or file it as spam.",
+        "Publish the record.");
     SOURCE_DOWN = warning("source_down", 30,
-        "The address of a source is missing, its proxy or relay is down, or its login is refused.",
-        "The other sources of its pools take over. If there are none, mail waits.",
+        "The address of a source is missing, its proxy or relay is down, or its login is refused. Without another source in its pool, it is critical.",
+        "The other sources of its pool take over.",
         "Repair what is named here, or put another source into the pool with `postrider pool set`.");
+    SOURCE_BLOCKED = critical("source_blocked", 30,
+        "A well-known provider refuses a source for its reputation, or any providers refuse a quarter of its mail for that.",
+        "That mail waits, and is retried until it expires.",
+        "Stop the cause, and ask for removal where the reply says. Meanwhile, send from another source or a relay: `postrider pool set`.");
+    SOURCE_LISTED = warning("source_listed", 0,
+        "A list in `feedback.blocklists` has the address of a source.",
+        "Receivers that use the list refuse its mail, or file it as spam.",
+        "Stop the cause, and then ask for removal. `postrider blocklist list` shows where, and which tenants have used the source.");
+    BLOCKLIST_DOWN = warning("blocklist_down", 5400,
+        "A list in `feedback.blocklists` gives no usable answers.",
+        "Mail is not affected, but a new listing would go unnoticed.",
+        "Ask through your own resolver (`feedback.blocklists.dns_servers`) or with a paid key, or remove the list.");
+    PROVIDER_UNREACHABLE = critical("provider_unreachable", 60,
+        "Connections fail to a well-known provider, or to one for which 100 messages wait.",
+        "Its mail waits, and is retried until it expires.",
+        "If no provider can be reached, have outgoing port 25 opened, or send through a relay: `postrider relay set`.");
+    MAIL_QUARANTINED = warning("mail_quarantined", 0,
+        "Within the last day, a message crashed workers or its content was damaged.",
+        "Its recipient does not get it.",
+        "Find it with `postrider events --kind quarantined --since 1d`, send it again, and report the bug.");
+
+    // A tenant's mail.
+    MAIL_STUCK = critical("mail_stuck", 15,
+        "Transactional mail has waited 10 minutes for its first attempt.",
+        "Receipts and password resets are late.",
+        "See what it waits for with `postrider top --sort oldest`. Submit campaigns as bulk, so that they do not delay it.");
+    MAIL_EXPIRES = critical("mail_expires", 30,
+        "Mail has waited half of its lifetime for its first attempt, or expires before its suspension ends.",
+        "Mail that expires is not sent.",
+        "See what it waits for with `postrider top --sort oldest`. End its suspension, or have the limits raised.");
+    MAIL_BOUNCES = warning("mail_bounces", 15,
+        "In the last minute, at least 10 messages and a quarter of a tenant's mail were refused for good.",
+        "That mail is not retried, and many bounces harm the reputation.",
+        "Read the replies with `postrider events --kind bounced --since 1h`.");
+    GUARD_PAUSED = critical("guard_paused", 15,
+        "The guard has paused mail with too many dead addresses or complaints.",
+        "The mail waits until it is resumed or expires.",
+        "If the list is bad, cancel the mail. Otherwise the operator can resume it.");
+    GUARD_WARNS = warning("guard_warns", 0,
+        "Mail has too many dead addresses or complaints, and the guard's policy only warns.",
+        "The mail is still sent, but providers may soon refuse it.",
+        "Remove old and bought addresses, and protect sign-up forms from bots. `postrider reputation` has the figures.");
+    DOMAIN_DEGRADED = warning("domain_degraded", 0,
+        "A sending domain was verified, and its DNS records are now missing or wrong.",
+        "Its mail may fail SPF, DKIM or DMARC, and be refused or filed as spam.",
+        "Correct the records that `postrider domain verify DOMAIN` names.");
+    DOMAIN_LISTED = warning("domain_listed", 0,
+        "A list in `feedback.blocklists` has a sending domain.",
+        "Receivers that use the list refuse its mail from every source.",
+        "Stop the cause, and then ask the list for removal.");
+    QUOTA_FILLS = warning("quota_fills", 0,
+        "A tenant has used 80 % of its daily quota. At 100 %, it is critical.",
+        "When it is used up, new mail is refused until midnight UTC.",
+        "Send less today, or have the operator raise the quota.");
+    WEBHOOK_FAILS = warning("webhook_fails", 0,
+        "A webhook has failed for a minute, or Postrider has switched it off within the last 7 days.",
+        "Mail is sent, but the application does not learn of bounces and other events.",
+        "Repair the endpoint. `postrider webhook attempts NAME` shows its answers.");
+    WEBHOOK_MISSED = warning("webhook_missed", 0,
+        "A webhook that is switched on began to miss events within the last 7 days, and they were not replayed.",
+        "Mail was sent, but the application lacks some of its events.",
+        "Send them with `postrider webhook replay NAME --since TIME`, before they expire.");
 
     // Kinds of other areas follow.
 }

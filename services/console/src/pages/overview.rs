@@ -6,7 +6,7 @@ use api::v1::{
 };
 use tonic::Status;
 
-use super::{Answer, Outcome, domains, first_command, keys, messages, queue, reputation};
+use super::{Answer, Outcome, domains, first_command, keys, messages, queue};
 use crate::problem;
 use crate::query::term;
 use crate::report::{Report, ended, log_warnings, no_mail};
@@ -27,7 +27,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         tokio::join!(report.over_time(), report.by(Dimension::Provider), standing(&visit));
     // The figures are worth showing without the guard's lines.
     let standing = standing.unwrap_or_default();
-    let page = Page::new("Overview").with_all(reputation::findings(&visit, &standing.findings));
+    let page = Page::new("Overview");
     let over_time = match over_time {
         Ok(over_time) => over_time,
         Err(status) => return without_log(&visit, page, &status).await,

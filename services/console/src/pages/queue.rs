@@ -53,7 +53,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let page = Page::new("Queue")
         .lead(format!("{whose} that is waiting, and what holds it back."))
         .actions(visit.may(Scope::Send).then(|| suspend_any(&visit)))
-        .with_all(problems(&top))
+        .with_all(uncounted(&top))
         .with(totals(&visit, &top))
         .with_all(suspensions(&visit, &top.suspensions))
         .with(
@@ -85,17 +85,11 @@ fn totals(visit: &Visit, top: &TopResponse) -> Html {
     ])
 }
 
-fn problems(top: &TopResponse) -> Vec<Html> {
-    let silent = (top.silent_workers > 0).then(|| {
-        format!(
-            "the mail of {} is not counted: no answer in time",
-            count(top.silent_workers, "worker")
-        )
-    });
-    let problems = top.problems.iter().chain(&silent);
-    problems
-        .map(|text| notice(Tone::Bad, "The installation has a problem", sentence(text)))
-        .collect()
+fn uncounted(top: &TopResponse) -> Option<Html> {
+    (top.silent_workers > 0).then(|| {
+        let text = format!("{} did not answer in time.", count(top.silent_workers, "worker"));
+        notice(Tone::Warning, "Some mail is not counted", text)
+    })
 }
 
 fn row(visit: &Visit, grouping: Grouping, row: &TopRow) -> Vec<Html> {

@@ -105,7 +105,7 @@ pub(super) fn check(name: &str, result: CheckResult, found: &str, remedy: &str) 
 }
 
 /// A notice for each part of the mail that the guard has paused, and then for those that it warns of.
-pub(super) fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
+fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
     let (paused, warned): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.is_paused);
     let notices = paused.into_iter().chain(warned).map(|finding| {
         let selection = finding.selection.clone().unwrap_or_default();

@@ -12,12 +12,14 @@ use api::v1::Limit;
 use model::{Domain, Provider, Selection, Timestamp};
 use prost::Message as _;
 use queue::{Census, Queue, QueueError, Scope};
+use records::problems::Reporter;
 use telemetry::Metrics;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::orders::{Orders, Providers};
 use super::paused::{self, Paused, paused};
+use super::problems;
 use super::waiting::{Count, Group, Waiting, summarise};
 use crate::metrics::{PauseGauges, WaitingGauges};
 
@@ -56,6 +58,7 @@ struct Collector {
     orders: Orders,
     gauges: WaitingGauges,
     pause_gauges: PauseGauges,
+    problems: Reporter,
 }
 
 /// The waiting mail and the state of the workers at one moment.
@@ -105,11 +108,12 @@ pub(super) async fn ask(
 }
 
 impl Snapshots {
-    /// Has no snapshot at first. Also returns the task that takes them and updates `metrics`.
+    /// Has no snapshot at first. Also returns the task that takes them, and updates `metrics` and `problems`.
     pub(crate) fn follow(
         queue: &Queue,
         orders: &Orders,
         metrics: &Metrics,
+        problems: Reporter,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let (snapshots, last) = watch::channel(None);
         let wanted = Arc::new(Notify::new());
@@ -120,6 +124,7 @@ impl Snapshots {
             orders: orders.clone(),
             gauges: WaitingGauges::new(metrics),
             pause_gauges: PauseGauges::new(metrics),
+            problems,
         };
         let taking = take_snapshots(collector, Arc::clone(&wanted), snapshots);
         (Self { last, wanted }, taking)
@@ -254,7 +259,10 @@ impl Collector {
         let count = |found: &Snapshot| (found.series(&suspensions), found.count.is_estimated);
         self.gauges.set(snapshot.map(count));
         let waiting = snapshot.map_or(&[][..], |found| &found.count.waiting);
-        self.pause_gauges.set(&paused::series(&paused(&suspensions, waiting)));
+        let paused = paused(&suspensions, waiting);
+        self.pause_gauges.set(&paused::series(&paused));
+        let find = |found| problems::find(found, &suspensions, &paused);
+        self.problems.set_if_known(snapshot.map(find));
     }
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use model::{Class, Selection, Tenant};
 use records::Directory;
 use reputation::guard::{
-    GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX, Settings,
-    policy_key, results_key,
+    Finding, GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX,
+    Settings, policy_key, results_key,
 };
 use telemetry::Metrics;
 use tonic::Status;
@@ -23,19 +23,22 @@ impl GuardRecords {
     pub(crate) fn new(records: Directory<GuardRecord>, metrics: &Metrics) -> Self {
         let observed = Self(records.clone());
         metrics.observe(&GUARD_WARNINGS, move |gauge| {
-            for (key, record) in observed.list(RESULTS_PREFIX) {
-                let tenant = key.trim_start_matches(RESULTS_PREFIX).parse::<Tenant>();
-                let (Ok(tenant), Some(results)) = (tenant, record.results()) else {
-                    continue;
-                };
-                let findings = results.findings(&tenant).into_iter();
-                match findings.filter(|(_, finding)| !finding.is_pause).count() {
-                    0 => {}
-                    count => gauge.set(count as f64, &[tenant.as_str()]),
-                }
+            let warnings = observed.warnings();
+            for of_one in warnings.chunk_by(|(one, _), (other, _)| one.tenant == other.tenant) {
+                let tenant = of_one[0].0.tenant.as_ref().map_or("", Tenant::as_str);
+                gauge.set(of_one.len() as f64, &[tenant]);
             }
         });
         Self(records)
+    }
+
+    /// The mail that is above a line and is not paused, tenant by tenant.
+    pub(crate) fn warnings(&self) -> Vec<(Selection, Finding)> {
+        let findings = self.list(RESULTS_PREFIX).filter_map(|(key, record)| {
+            let tenant = key.trim_start_matches(RESULTS_PREFIX).parse::<Tenant>().ok()?;
+            Some(record.results()?.findings(&tenant))
+        });
+        findings.flatten().filter(|(_, finding)| !finding.is_pause).collect()
     }
 
     /// Whether the policy pauses the selected mail if that is above a line.
@@ -55,7 +58,7 @@ impl GuardRecords {
         self.0.get(&results_key(tenant))?.value.ok()
     }
 
-    pub(super) fn position(&self) -> Option<Position> {
+    pub(crate) fn position(&self) -> Option<Position> {
         self.0.get(POSITION_KEY)?.value.ok()?.position().cloned()
     }
 

@@ -38,6 +38,7 @@ impl ReputationService {
             let own = own.filter(|_| name.as_str() == DEFAULT_NAME);
             let result = lists.of_source(own.map_or(name.as_str(), |own| &own.name));
             checks.push(outside::blocklists(result));
+            checks.extend(self.checker.blocks(name, &plan).map(check));
         }
         Ok(checked)
     }

@@ -9,9 +9,11 @@ use std::time::Duration;
 use access::refusal::violations::status;
 use api::internal::{SourceTrial, SourceTrialResult};
 use api::v1::{CheckResult, CheckSourceResponse, SourceFinding};
-use model::{Domain, Source, SourceRecord, Way};
+use model::{DEFAULT_NAME, Domain, Source, SourcePlan, SourceRecord, Way};
 use prost::Message as _;
 use queue::Queue;
+use records::Problems;
+use records::problems::kinds::SOURCE_BLOCKED;
 use routing::{Answer, Dialable, Records};
 use tonic::{Code, Status};
 
@@ -27,6 +29,7 @@ pub(crate) struct Checker {
     pub(crate) dns: Arc<Records>,
     /// The name of the SPF record that lists all sources.
     pub(crate) spf_include: Option<String>,
+    pub(crate) problems: Problems,
 }
 
 /// The result of one check.
@@ -58,6 +61,17 @@ impl Checker {
             ehlo_name: trial.ehlo_name,
             findings,
         })
+    }
+
+    /// A failed check, if the list of problems says that providers block the source `name`.
+    pub(crate) fn blocks(&self, name: &str, plan: &SourcePlan) -> Option<SourceFinding> {
+        // Workers name the default source by `delivery.source`.
+        let is_source =
+            |subject: &str| subject == name || name == DEFAULT_NAME && !plan.has_source(subject);
+        let list = self.problems.list();
+        let mut blocks = list.current.iter().filter(|problem| problem.kind == SOURCE_BLOCKED.name);
+        let block = blocks.find(|problem| is_source(&problem.subject))?;
+        Some(Grade::Failed(block.summary.clone(), block.remedy.clone()).about("blocks"))
     }
 
     /// Checks only the DNS records of the source `name`. Returns its address with the findings.

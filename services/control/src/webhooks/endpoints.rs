@@ -154,7 +154,7 @@ impl Endpoints {
     ) -> Result<Webhook, Status> {
         let checkpoint = self.queue.outboxes().checkpoint().await.map_err(unavailable)?;
         let checkpoint = WebhookCheckpoint::decode(checkpoint).unwrap_or_default();
-        webhook.disable(self.tenants.clock.now(), "switched off on request", &checkpoint);
+        webhook.disable(self.tenants.clock.now(), super::ON_REQUEST, &checkpoint);
         self.store(webhook, Some(revision), "switched off").await
     }
 

@@ -147,7 +147,8 @@ impl Dane {
         Ok(Signed::Unknown(error))
     }
 
-    fn missing(&self) -> Option<Need> {
+    /// The first need that the resolvers did not meet in the last probe.
+    pub(super) fn missing(&self) -> Option<Need> {
         self.probed.borrow().and_then(Result::err)
     }
 

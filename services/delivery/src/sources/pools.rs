@@ -197,6 +197,11 @@ impl Pools {
         self.outlets.values()
     }
 
+    /// Whether `source` is in a pool with a source that works.
+    pub(crate) fn has_substitute(&self, source: &Source) -> bool {
+        self.pools.values().any(|pool| pool.outlet(source).is_some() && !pool.is_down())
+    }
+
     /// Whether all mail for a provider leaves from the same sources.
     pub(crate) fn has_one_pool(&self) -> bool {
         self.plan.has_one_pool()

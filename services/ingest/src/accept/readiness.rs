@@ -7,16 +7,16 @@ use access::refusal::{Reason, Refusal};
 use futures_util::future::join;
 use parking_lot::RwLock;
 use queue::{ClusterStatus, Publisher, Queue, SetupError};
+use records::problems::{self, kinds};
 use runtime::{ServiceHealth, Shutdown};
 use telemetry::Gauge;
 use tokio::time::Instant;
 use tonic_health::server::HealthReporter;
 
+use crate::problems::{MAX_STORAGE_USAGE, storage_problem};
+
 /// How often the nats-servers are checked. A reconnect also triggers a check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Mail is refused from this storage usage on. A nats-server needs a restart after its disk was
-/// full, and accepted jobs still need space to be deferred.
-const MAX_STORAGE_USAGE: f64 = 0.8;
 
 /// The minimum delay before a scan for overdue schedules. It is longer than nats-server's own lag
 /// in firing them.
@@ -89,7 +89,7 @@ impl Readiness {
             State::Unwritable => (
                 Reason::QueueNotWritable,
                 "the nats-server cannot write, its disk is full or broken, and nothing was queued; free space on it, \
-                 restart the nats-server, and try again",
+                 restart the nats-server (the unit postrider-nats), and try again",
             ),
         };
         Err(Refusal::new(reason, problem).retry(CHECK_INTERVAL))
@@ -170,7 +170,7 @@ pub(crate) async fn watch(
             changed = connections.changed() => if changed.is_err() { break },
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
-        check_queue(&queue, &readiness, &reporter.storage_usage).await;
+        check_queue(&queue, &readiness, &reporter).await;
         reporter.report(readiness.get()).await;
     }
     reporter.report(State::Disconnected).await;
@@ -182,11 +182,17 @@ pub(crate) async fn watch(
 }
 
 /// Checks the nats-servers once, and recreates missing streams.
-async fn check_queue(queue: &Queue, readiness: &Readiness, storage_usage: &Gauge) {
+async fn check_queue(queue: &Queue, readiness: &Readiness, reporter: &Reporter) {
     if !queue.is_connected() {
+        reporter.problems.set_if_known(None);
         return readiness.disconnected();
     }
     let (checked, missing) = join(queue.check(), queue.missing()).await;
+    let is_silent = missing.is_err() && queue.is_connected();
+    let silent = || kinds::QUEUE_UNAVAILABLE.about("", "JetStream does not answer.");
+    let found = storage_problem(&checked).or_else(|| is_silent.then(silent));
+    let is_known = checked.is_ok() || found.is_some();
+    reporter.problems.set_if_known(is_known.then(|| Vec::from_iter(found)));
     match missing {
         Ok(missing) if missing.is_empty() => {}
         Ok(missing) => {
@@ -204,7 +210,7 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, storage_usage: &Gauge
         Err(error) => tracing::debug!(%error, "streams not listed"),
     }
     if let Ok(condition) = &checked {
-        storage_usage.set([([], condition.fullness)]);
+        reporter.storage_usage.set([([], condition.fullness)]);
     }
     readiness.update(&checked);
 }
@@ -244,6 +250,8 @@ pub(crate) struct Reporter {
     pub(crate) operators: ServiceHealth,
     /// The metrics.
     pub(crate) storage_usage: Gauge,
+    /// The list of problems.
+    pub(crate) problems: problems::Reporter,
 }
 
 impl Reporter {

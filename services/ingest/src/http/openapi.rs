@@ -24,7 +24,7 @@ pub fn openapi() -> String {
         paths[endpoint.path][method] = operation(endpoint, &mut schemas);
     }
     let mut schemas = schemas.finish();
-    schemas["Problem"] = Problem::schema();
+    schemas["ProblemDetails"] = Problem::schema();
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {
@@ -44,7 +44,7 @@ pub fn openapi() -> String {
                     "description": "Seconds until a retry can succeed, if that is known.",
                     "schema": { "type": "integer" },
                 } },
-                "content": { (problem::CONTENT_TYPE): { "schema": reference("Problem") } },
+                "content": { (problem::CONTENT_TYPE): { "schema": reference("ProblemDetails") } },
             } },
         },
     });
@@ -59,12 +59,12 @@ fn operation(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
         Exchange::Lines => (
             answer::LINES,
             answer::LINES,
-            "One answer on each line. After an error, the last line is {\"error\": <Problem>}.",
+            "One answer on each line. After an error, the last line is {\"error\": <ProblemDetails>}.",
         ),
         Exchange::Events => (
             JSON,
             answer::EVENTS,
-            "Server-sent events, each with one answer as its data. After an error, the last event is `error`, with a Problem.",
+            "Server-sent events, each with one answer as its data. After an error, the last event is `error`, with ProblemDetails.",
         ),
     };
     // OpenAPI 3.1 cannot describe the items of a stream. Version 3.2 calls this `itemSchema`.

@@ -1,5 +1,5 @@
 //! The metrics of what can fill up, fall behind or expire. Every ingest process reports the same values, except for
-//! its own certificate.
+//! its own certificate. The list of problems gets the same measurements.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,12 +7,14 @@ use std::time::Duration;
 use futures_util::future::join3;
 use model::{DirectoryRecord, DomainState, domain_prefix};
 use queue::{Queue, Usage};
-use records::Directory;
+use records::problems::{Reporter, kinds};
+use records::{Directory, Problems};
 use redis_state::History;
 use telemetry::{Kind, Metric, Metrics, Names, Unit};
 use tokio::time::sleep;
 
 use super::MAX_TENANT_LABELS;
+use crate::problems::{Streams, redis_problem};
 
 /// The storage usage of the nats-servers.
 pub const QUEUE_USAGE: Metric = Metric {
@@ -123,11 +125,14 @@ pub(crate) async fn measure_capacity(
     queue: Queue,
     history: History,
     directory: Directory<DirectoryRecord>,
+    problems: Problems,
 ) {
-    join3(streams(&metrics, queue), redis(&metrics, history), domains(&metrics, directory)).await;
+    let streams = streams(&metrics, queue, problems.reporter());
+    let redis = redis(&metrics, history, problems.reporter());
+    join3(streams, redis, domains(&metrics, directory)).await;
 }
 
-async fn streams(metrics: &Metrics, queue: Queue) {
+async fn streams(metrics: &Metrics, queue: Queue, problems: Reporter) {
     let gauges = [
         &STREAM_SIZE,
         &STREAM_USAGE,
@@ -138,7 +143,7 @@ async fn streams(metrics: &Metrics, queue: Queue) {
     ];
     let gauges = gauges.map(|metric| metrics.gauge(metric));
     let [size, share, missing, retention, lag, losing] = &gauges;
-    let mut reported = BTreeSet::new();
+    let (mut reported, mut checked) = (BTreeSet::new(), Streams::default());
     loop {
         match queue.usage().await {
             Ok(usage) => {
@@ -149,10 +154,12 @@ async fn streams(metrics: &Metrics, queue: Queue) {
                 retention.set([([], usage.oldest_event.as_secs_f64())]);
                 lag.set(readers.clone().map(|one| ([&*one.name], one.lag.as_secs_f64())));
                 losing.set(readers.map(|one| ([&*one.name], f64::from(one.is_losing))));
+                problems.set(checked.problems(&usage));
                 reported = report_losses(usage, &reported);
             }
             Err(error) => {
                 tracing::debug!(%error, "streams not measured");
+                problems.set_if_known(None);
                 gauges.iter().for_each(|gauge| gauge.clear());
             }
         }
@@ -173,16 +180,19 @@ fn report_losses(usage: Usage, reported: &BTreeSet<String>) -> BTreeSet<String> 
     losing
 }
 
-async fn redis(metrics: &Metrics, history: History) {
+async fn redis(metrics: &Metrics, history: History, problems: Reporter) {
     let (memory, share) = (metrics.gauge(&REDIS_MEMORY), metrics.gauge(&REDIS_USAGE));
     loop {
         match history.memory().await {
             Ok((used, limit)) => {
                 memory.set([([], used as f64)]);
-                share.set(limit.map(|limit| ([], used as f64 / limit as f64)));
+                let used = limit.map(|limit| used as f64 / limit as f64);
+                share.set(used.map(|used| ([], used)));
+                problems.set(used.and_then(redis_problem));
             }
             Err(error) => {
                 tracing::debug!(%error, "memory of redis not measured");
+                problems.set([kinds::REDIS_DOWN.about("", "Redis does not answer.")]);
                 memory.clear();
                 share.clear();
             }

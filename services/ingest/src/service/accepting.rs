@@ -121,7 +121,9 @@ pub(super) fn readiness(
 ) -> Readiness {
     let readiness = Readiness::ready();
     let (metrics, history) = (deps.metrics.clone(), deps.history.clone());
-    let measuring = measure_capacity(metrics, deps.queue.clone(), history, directory);
+    let problems = deps.records.problems();
+    let measuring =
+        measure_capacity(metrics, deps.queue.clone(), history, directory, problems.clone());
     tasks.keep("measure capacity", measuring);
     let watch = readiness::watch(
         deps.queue.clone(),
@@ -130,6 +132,7 @@ pub(super) fn readiness(
             callers: reporter,
             operators: deps.health.clone(),
             storage_usage: deps.metrics.gauge(&QUEUE_USAGE),
+            problems: problems.reporter(),
         },
         tasks.shutdown().clone(),
     );

@@ -1,6 +1,7 @@
 //! The section `[health]`.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
@@ -14,11 +15,14 @@ pub struct RawHealthPort {
     /// "0.0.0.0:7925". Empty: no port. If another process uses the port, this one runs without it until the port is
     /// free.
     pub listen: String,
+    /// Directories whose disks must not fill up, such as ["/var/lib/nats"]: those of NATS, Redis and PostgreSQL. Each
+    /// process watches those that its machine has. `init` and `--embedded` set their own.
+    pub disks: Vec<String>,
 }
 
 impl Default for RawHealthPort {
     fn default() -> Self {
-        Self { listen: "127.0.0.1:7925".into() }
+        Self { listen: "127.0.0.1:7925".into(), disks: Vec::new() }
     }
 }
 
@@ -27,6 +31,8 @@ impl Default for RawHealthPort {
 pub struct HealthPort {
     /// The address, if it is to answer at all.
     pub listen: Option<SocketAddr>,
+    /// The directories whose free space is watched.
+    pub disks: Vec<PathBuf>,
 }
 
 impl TryFrom<RawHealthPort> for HealthPort {
@@ -38,6 +44,7 @@ impl TryFrom<RawHealthPort> for HealthPort {
             "" => None,
             listen => faults.parse_socket("listen", listen, 7925),
         };
-        faults.finish(Some(Self { listen }))
+        let disks = raw.disks.into_iter().map(PathBuf::from).collect();
+        faults.finish(Some(Self { listen, disks }))
     }
 }

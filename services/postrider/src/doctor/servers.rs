@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use cli::untrusted_certificate::{explain, refused_certificate};
 use queue::{ClusterStatus, Queue, ReplicaStatus, SetupError};
+use records::problems::kinds;
+use records::problems::words::{percent, sentence};
 use redis_state::{History, HistoryError, Persistence};
 
 use super::{Finding, Grade};
@@ -12,12 +14,6 @@ use crate::serve::deps;
 
 /// The default address of the nats-server.
 const DEFAULT_NATS: &str = "127.0.0.1:4222";
-/// Ingest refuses mail when this share of a server's storage is used.
-const FULL: f64 = 0.8;
-/// Above this share, the operator should free some storage.
-const NEARLY_FULL: f64 = 0.7;
-/// Above this share of its memory, Redis should get more.
-const REDIS_NEARLY_FULL: f64 = 0.8;
 /// How long Redis may take to connect, and to answer.
 const REDIS_TIMEOUT: Duration = Duration::from_secs(8);
 /// Clocks that are set by NTP differ by less.
@@ -30,10 +26,17 @@ pub(super) async fn nats(config: &Config) -> Vec<Finding> {
         Err(error) => return vec![setup_failed("nats", &error)],
     };
     let mut findings = vec![Finding::fine("nats", "reachable")];
-    match queue.check().await {
-        Ok(condition) => findings.extend(conditions(config, &queue, &condition)),
-        Err(error) => findings.push(setup_failed("nats sync", &error)),
+    let checked = queue.check().await;
+    let problem = ingest::storage_problem(&checked);
+    match checked {
+        Ok(condition) => {
+            findings.extend(conditions(config, &queue, &condition));
+            let used = format!("{} of max_file_store is used", percent(condition.fullness));
+            findings.extend(problem.is_none().then(|| Finding::fine("nats storage", used)));
+        }
+        Err(error) => findings.extend(problem.is_none().then(|| setup_failed("nats sync", &error))),
     }
+    findings.extend(problem.map(Finding::of));
     let status = queue.replica_status().await;
     // The server's time is read from a stream.
     let has_streams = status.as_ref().is_ok_and(|status| status.streams > 0);
@@ -75,27 +78,9 @@ fn conditions(config: &Config, queue: &Queue, condition: &ClusterStatus) -> Vec<
             Finding::fine("nats sync", "every server syncs to disk before it acknowledges")
         }
     };
-    let percent =
-        format!("{:.0} % of the fullest server's storage is used", condition.fullness * 100.0);
-    let remedy = "Raise max_file_store if the disk has more space, or see with `postrider top` which mail waits.";
-    let grade = match condition.fullness {
-        used if used >= FULL => Grade::Bad,
-        used if used >= NEARLY_FULL => Grade::Doubtful,
-        _ => Grade::Fine,
-    };
-    let room = match (&condition.write_error, grade) {
-        (Some(error), _) => Finding::new(
-            "nats storage",
-            Grade::Bad,
-            error,
-            "Free space on the disk, and restart the nats-server.",
-        ),
-        (None, Grade::Fine) => Finding::fine("nats storage", percent),
-        (None, grade) => Finding::new("nats storage", grade, percent, remedy),
-    };
     let budget = queue.check_budget(condition).err();
     let budget = budget.map(|error| Finding::new("nats limits", Grade::Bad, error, ""));
-    [Some(sync), Some(room), budget].into_iter().flatten().collect()
+    [Some(sync), budget].into_iter().flatten().collect()
 }
 
 fn replicas(status: Result<ReplicaStatus, impl ToString>) -> Finding {
@@ -106,13 +91,13 @@ fn replicas(status: Result<ReplicaStatus, impl ToString>) -> Finding {
             "the queue is not set up yet",
             "Start `postrider ingest` or `postrider delivery`: both create it.",
         ),
+        // Operators ask for this before they restart a server, so it does not wait for the list's delay.
         Ok(replicas) if !replicas.degraded.is_empty() => {
             let found = format!(
-                "some replicas are missing or lag behind: {}",
+                "Some replicas are missing or lag behind: {}",
                 replicas.degraded.join(", ")
             );
-            let remedy = "Start the nats-server that is down, and wait until it has caught up.";
-            Finding::new("nats replicas", Grade::Bad, found, remedy)
+            Finding::of(kinds::REPLICAS_MISSING.about("", sentence(&found)).critical())
         }
         Ok(replicas) if replicas.desired == 1 => Finding::new(
             "nats replicas",
@@ -143,9 +128,13 @@ async fn clock(queue: &Queue) -> Finding {
 }
 
 pub(super) async fn redis(config: &Config) -> Vec<Finding> {
-    let (persistence, fullness) = match state(&config.redis.url).await {
-        Ok(state) => state,
-        Err(error) => return vec![redis_failed(&config.redis.url, &error)],
+    let persistence = match persistence(&config.redis.url).await {
+        Ok(persistence) => persistence,
+        Err(error) => {
+            // It has the error, which the list lacks.
+            let problem = Some(kinds::REDIS_DOWN.about("", "").id());
+            return vec![Finding { problem, ..redis_failed(&config.redis.url, &error) }];
+        }
     };
     if let Err(error) = deps::history(config).await {
         return vec![Finding::new("redis", Grade::Bad, format!("{error:#}"), "")];
@@ -167,33 +156,17 @@ pub(super) async fn redis(config: &Config) -> Vec<Finding> {
             "Set appendonly to yes in its configuration.",
         ),
     };
-    [durability].into_iter().chain(memory(fullness)).collect()
+    vec![durability]
 }
 
-/// A finding if Redis is running out of memory.
-fn memory(fullness: f64) -> Option<Finding> {
-    let (grade, found) = match fullness {
-        History::FULL.. => (
-            Grade::Bad,
-            "Redis is full, so the status of messages is not stored, and a repeated call may send mail twice".to_owned(),
-        ),
-        REDIS_NEARLY_FULL.. => (Grade::Doubtful, format!("{:.0} % of maxmemory is used", fullness * 100.0)),
-        _ => return None,
-    };
-    let remedy = "Raise maxmemory in its configuration, or lower redis.retention.";
-    Some(Finding::new("redis memory", grade, found, remedy))
-}
-
-/// How Redis stores its data, and how full it is. Asks on a connection of its own: only the first call that fails
-/// learns the cause.
-async fn state(url: &str) -> Result<(Persistence, f64), HistoryError> {
+/// How Redis stores its data. Asks on a connection of its own: only the first call that fails learns the cause.
+async fn persistence(url: &str) -> Result<Persistence, HistoryError> {
     let settings = redis_state::Settings {
         connect_timeout: REDIS_TIMEOUT,
         deadline: REDIS_TIMEOUT,
         ..redis_state::Settings::default()
     };
-    let history = History::connect(url, settings)?;
-    Ok((history.persistence().await?, history.fullness().await?))
+    History::connect(url, settings)?.persistence().await
 }
 
 fn redis_failed(url: &str, error: &HistoryError) -> Finding {

@@ -150,9 +150,11 @@ fn configuration(
 ) -> anyhow::Result<String> {
     let mut limits = RawNats::default();
     disk::fit_settings(&mut limits, nats.max_file)?;
+    let disks = [machine.nats_dir(), machine.redis_dir()].into_iter().chain(machine.postgres_dir());
     let text = format!(
         include_str!("postrider.toml.in"),
         hostname = answers.hostname,
+        disks = toml::Value::from(Vec::from_iter(disks.map(|dir| dir.display().to_string()))),
         nats_url = nats.url(),
         nats_monitor = nats.monitor,
         ready_bytes = limits.ready_bytes,

@@ -67,6 +67,7 @@ impl Embedded {
         secrets::write(&dir.join("nats-url"), &nats.url)?;
         config.nats.fit(|ready, events| disk::fit(ready, events, nats.max_file()));
         config.redis.url = redis.url.clone();
+        config.health.disks.push(dir.to_owned());
         let secret = dir.join("secret");
         secrets::key_in(&secret)?;
         config.domains.fill_in_secret(secret);

@@ -19,6 +19,7 @@ use runtime::{Health, Readiness, Tasks, serve_http};
 use telemetry::{Kind, Metric, Metrics, Telemetry, Traces, Unit};
 use tokio::net::TcpListener;
 
+use super::machine::DISK_FREE;
 use crate::config::HealthPort;
 
 /// Callers that are served at once.
@@ -31,7 +32,7 @@ const PATHS: &str = "/livez    whether the process lives\n\
                      /metrics  what it measures, for Prometheus\n";
 
 /// The metrics that every process has beside its services'.
-pub const METRICS: &[&Metric] = &[&READY];
+pub const METRICS: &[&Metric] = &[&READY, &DISK_FREE];
 
 /// Whether services can do their work.
 pub const READY: Metric = Metric {
@@ -175,7 +176,8 @@ mod tests {
     async fn get(path: &str, observed: &Observed) -> (u16, String) {
         let listen = "127.0.0.1:0".parse().ok();
         let tasks = Tasks::new(runtime::Shutdown::default());
-        let address = start(&HealthPort { listen }, observed.clone(), &tasks).await;
+        let address =
+            start(&HealthPort { listen, disks: Vec::new() }, observed.clone(), &tasks).await;
         let stream = tokio::net::TcpStream::connect(address.unwrap().unwrap());
         let mut stream = stream.await.unwrap();
         let request = format!("GET {path} HTTP/1.0\r\n\r\n");
@@ -208,7 +210,7 @@ mod tests {
     async fn a_port_that_another_process_has_is_taken_once_it_is_free() {
         let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = other.local_addr().unwrap();
-        let config = HealthPort { listen: Some(address) };
+        let config = HealthPort { listen: Some(address), disks: Vec::new() };
         let tasks = Tasks::new(runtime::Shutdown::default());
         let started = start(&config, observed(), &tasks).await.unwrap();
         assert_eq!(started, None);

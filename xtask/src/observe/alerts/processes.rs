@@ -4,15 +4,8 @@ use postrider::health_port::READY;
 use telemetry::process::UPTIME;
 
 use super::series;
-use crate::observe::query::{Series, of};
+use crate::observe::query::of;
 use crate::observe::rules::{Alert, Recording, Severity};
-
-/// Installations that have reported `expected` within a day, and have no ready process of `service`.
-fn none_ready(service: &str, expected: Series) -> String {
-    let known = expected.over("1d").max_of("last_over_time", &[]);
-    let ready = of(&READY).only("service", service).live_sum();
-    format!("{known} unless {ready} > 0")
-}
 
 /// The readiness of one process of `service`.
 fn readiness(service: &str, values: &'static str) -> Recording {
@@ -20,50 +13,23 @@ fn readiness(service: &str, values: &'static str) -> Recording {
     vec![(series(&READY, &labels), values)]
 }
 
-pub(super) fn no_worker() -> Alert {
-    Alert {
-        name: "PostriderNoWorker",
-        query: none_ready("delivery", of(&READY)),
-        after: "1m",
-        severity: Severity::Critical,
-        summary: "No worker can send mail",
-        meaning: "Ingest accepts and stores mail, but no mail is sent. No mail is lost.",
-        look: &[
-            "Are workers running? If not, their last log lines say why they ended.",
-            "Ask a worker's health port: `curl http://HOST:7925/readyz` says why it cannot work.",
-            "If it names the nats-server: is the server running, and can workers reach it? `postrider doctor` on the \
-             worker's machine checks both.",
-        ],
-        act: &[
-            "Start workers, or start the nats-server again. Workers continue by themselves when they can reach it.",
-            "If you removed or renamed the installation, silence its `job` for a day. Then the alert ends.",
-        ],
-        faults: vec![
-            readiness("delivery", "1x5 0x150"),
-            // Killed four minutes ago, without a last report.
-            readiness("delivery", "1x116"),
-            // Never started.
-            readiness("ingest", "1x150"),
-        ],
-    }
-}
-
 pub(super) fn no_ingest() -> Alert {
+    // Every installation that has reported anything within a day needs one.
+    let known = of(&READY).over("1d").max_of("last_over_time", &[]);
+    let ready = of(&READY).only("service", "ingest").live_sum();
     Alert {
         name: "PostriderNoIngest",
-        query: none_ready("ingest", of(&READY)),
+        query: format!("{known} unless {ready} > 0"),
         after: "1m",
         severity: Severity::Critical,
         summary: "No ingest process accepts mail",
-        meaning: "Ingest refuses new mail, and clients have to try again later. Mail that was accepted before is still sent.",
+        meaning: "Ingest refuses new mail, and clients have to try again later. Without a running ingest, no other problem is reported.",
         look: &[
             "Ask ingest's health port: `curl http://HOST:7925/readyz` says why it refuses mail.",
-            "If storage is full, see [PostriderStorageFills](PostriderStorageFills.md).",
-            "If a nats-server does not sync to disk or cannot write, the log of ingest names the server.",
+            "If a process runs, `postrider problems` shows the cause.",
         ],
         act: &[
             "Repair what `/readyz` names. Ingest then accepts mail again within seconds, without a restart.",
-            "If a nats-server's disk was full, make room and then restart that nats-server.",
             "If you removed or renamed the installation, silence its `job` for a day. Then the alert ends.",
         ],
         faults: vec![
@@ -73,49 +39,6 @@ pub(super) fn no_ingest() -> Alert {
             // Never started.
             readiness("delivery", "1x150"),
         ],
-    }
-}
-
-pub(super) fn no_feedback() -> Alert {
-    Alert {
-        name: "PostriderNoFeedback",
-        // The service is optional, so only installations that have run it are expected to.
-        query: none_ready("feedback", of(&READY).only("service", "feedback")),
-        after: "5m",
-        severity: Severity::Warning,
-        summary: "No feedback process is ready",
-        meaning: "Late bounces, complaints and unsubscribes are not recorded, so mail still goes to these recipients.",
-        look: &[
-            "Is `postrider feedback` running? If not, its last log lines say why it ended.",
-            "Ask its health port: `curl http://HOST:7925/readyz` says why it cannot work.",
-        ],
-        act: &[
-            "Start the process, or repair what `/readyz` names.",
-            "If you removed the service on purpose, silence the alert for a day. Then it ends.",
-        ],
-        faults: vec![readiness("feedback", "0x150"), readiness("feedback", "1x100")],
-    }
-}
-
-pub(super) fn no_events() -> Alert {
-    Alert {
-        name: "PostriderNoEventsService",
-        // The service is optional, so only installations that have run it are expected to.
-        query: none_ready("events", of(&READY).only("service", "events")),
-        after: "5m",
-        severity: Severity::Warning,
-        summary: "No process of the events service is ready",
-        meaning: "No webhook is sent, and the message log is not written. Mail is not affected. The service catches up when it runs again, as far as \
-             [events are kept](../observe.md#how-long-events-are-kept).",
-        look: &[
-            "Is `postrider events-service` running? If not, its last log lines say why it ended.",
-            "Ask its health port: `curl http://HOST:7925/readyz` says why it cannot work.",
-        ],
-        act: &[
-            "Start the process, or repair what `/readyz` names.",
-            "If you removed the service on purpose, silence the alert for a day. Then it ends.",
-        ],
-        faults: vec![readiness("events", "0x150"), readiness("events", "1x100")],
     }
 }
 

@@ -9,8 +9,6 @@ use crate::print::{Cell, Column, Page, Table, Tone};
 
 /// The headline shows the age of figures that are older.
 const FRESH_SECONDS: i64 = 5;
-/// Fewer bounces in a minute get no warning, whatever their share.
-const MANY_BOUNCES: u64 = 10;
 
 /// Adds a headline and the table to `page`. `name` is the header of the first column.
 pub(super) fn text(
@@ -43,29 +41,16 @@ fn headline(page: &mut Page, answer: &TopResponse, now: Timestamp) {
     }
     if answer.silent_workers > 0 {
         let silent = answer.silent_workers;
-        let warning = format!(
-            "workers that do not answer and are not counted: {silent}; they are frozen or overloaded"
-        );
+        let warning = format!("workers that do not answer and are not counted: {silent}");
         page.toned(Tone::Bad, &warning);
     }
-    for problem in answer.problems.iter().chain(&many_bounces(&total)) {
+    for problem in &answer.problems {
         page.toned(Tone::Bad, problem);
     }
     let zone = TimeZone::system();
     for suspension in &answer.suspensions {
         page.toned(Tone::Warning, &suspension_line(suspension, &zone));
     }
-}
-
-/// A warning if more than a tenth of the mail bounces.
-fn many_bounces(total: &TopRow) -> Option<String> {
-    let (bounced, ended) = (total.bounced, total.bounced + total.sent);
-    (bounced >= MANY_BOUNCES && bounced * 10 > ended).then(|| {
-        format!(
-            "{bounced} of {ended} messages bounced in the last minute; \
-             `postrider events --kind bounced --since 5m` shows the replies"
-        )
-    })
 }
 
 fn table(name: &'static str, rows: &[TopRow], now: Timestamp) -> Table {

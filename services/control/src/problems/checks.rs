@@ -1,0 +1,163 @@
+//! Finds the problems that follow from shared state: the records, the other services, the log and DNS.
+//!
+//! Every ingest process finds the same, so it tells no other. A check that returns `None` could not tell.
+
+mod dns;
+mod stored;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::StoredWebhook;
+use message_log::{Coverage, LogError, MessageLog};
+use model::{DirectoryRecord, Problem, Timestamp, day_number, tenant_prefix};
+use queue::Queue;
+use records::problems::kinds::{self, Kind};
+use records::problems::words::{count, sentence, time};
+use records::{Directory, Problems};
+use redis_state::History;
+use runtime::Tasks;
+
+use crate::domains::Publishing;
+use crate::reputation::GuardRecords;
+use crate::reputation::blocklists::BlocklistService;
+use crate::sources::Checker;
+use crate::tenants::Tenants;
+
+/// A gap, and missed events, stay in the list for this long.
+const WEEK: Duration = Duration::from_secs(7 * 86_400);
+/// If the guard has stored nothing for this long, it does not run.
+const MAX_GUARD_SILENCE: Duration = Duration::from_secs(60);
+const MAX_LOG_LAG: Duration = Duration::from_secs(300);
+
+/// The state that the checks read.
+pub(crate) struct Checks {
+    pub(crate) problems: Problems,
+    pub(crate) queue: Queue,
+    pub(crate) tenants: Tenants,
+    pub(crate) webhooks: Directory<StoredWebhook>,
+    pub(crate) guard: GuardRecords,
+    pub(crate) blocklists: BlocklistService,
+    pub(crate) history: History,
+    pub(crate) log: Option<MessageLog>,
+    pub(crate) checker: Checker,
+    pub(crate) publishing: Option<Publishing>,
+}
+
+impl Checks {
+    /// Runs each check regularly.
+    pub(crate) fn start(self, tasks: &Tasks) {
+        let checks = Arc::new(self);
+        checks.every(5, "check records", Self::records, tasks);
+        checks.every(5, "check services", Self::services, tasks);
+        checks.every(15, "check the message log", Self::message_log, tasks);
+        checks.every(60, "check quotas", Self::quotas, tasks);
+        checks.every(60, "check own DNS records", Self::own_dns_records, tasks);
+    }
+
+    fn every<Finding: Future<Output = Option<Vec<Problem>>> + Send + 'static>(
+        self: &Arc<Self>,
+        seconds: u64,
+        name: &'static str,
+        check: fn(Arc<Self>) -> Finding,
+        tasks: &Tasks,
+    ) {
+        let (checks, reporter) = (Arc::clone(self), self.problems.local_reporter());
+        tasks.keep(name, async move {
+            loop {
+                reporter.set_if_known(check(Arc::clone(&checks)).await);
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+            }
+        });
+    }
+
+    async fn records(self: Arc<Self>) -> Option<Vec<Problem>> {
+        let now = self.tenants.clock.now();
+        let mut problems = stored::of_domains(&self.tenants.directory);
+        problems.extend(stored::of_blocklists(&self.blocklists.status()));
+        problems.extend(stored::of_guard(&self.guard));
+        for webhook in self.all_webhooks() {
+            problems.extend(stored::of_webhook(&webhook, now));
+        }
+        Some(problems)
+    }
+
+    async fn services(self: Arc<Self>) -> Option<Vec<Problem>> {
+        let needs_events =
+            self.log.is_some() || self.all_webhooks().any(|webhook| webhook.is_enabled());
+        let lacks_feedback =
+            self.publishing.is_some() && !self.queue.reports().has_reader().await.ok()?;
+        let lacks_events = needs_events && !self.queue.has_webhook_sender().await.ok()?;
+        let now = self.tenants.clock.now();
+        let position = self.guard.position();
+        let lacks_guard = position.is_none_or(|it| it.stored_at + MAX_GUARD_SILENCE <= now);
+        let missing = [
+            (lacks_feedback, kinds::NO_FEEDBACK.about("", "No feedback service is running.")),
+            (lacks_events, kinds::NO_EVENTS_SERVICE.about("", "No events service is running.")),
+            (lacks_guard, kinds::GUARD_STOPPED.about("", "The guard does not run.")),
+        ];
+        let missing = missing.into_iter().filter_map(|(lacks, problem)| lacks.then_some(problem));
+        self.queue_works().then(|| missing.collect())
+    }
+
+    async fn message_log(self: Arc<Self>) -> Option<Vec<Problem>> {
+        let now = self.tenants.clock.now();
+        let coverage = match self.log.as_ref()?.coverage_since(now - WEEK).await {
+            Ok(coverage) => coverage,
+            Err(LogError::Busy) => return None,
+            Err(error) => {
+                let summary = sentence(&format!("The message log cannot be read: {error}"));
+                return Some(vec![kinds::LOG_DOWN.about("", summary)]);
+            }
+        };
+        let is_explained = !self.queue_works() || self.has(&kinds::NO_EVENTS_SERVICE);
+        let lag = lag(&coverage, now).filter(|_| !is_explained);
+        Some(lag.into_iter().chain(gap(&coverage)).collect())
+    }
+
+    async fn quotas(self: Arc<Self>) -> Option<Vec<Problem>> {
+        let Tenants { directory, clock, .. } = &self.tenants;
+        let mut problems = Vec::new();
+        for (key, record) in directory.list(&tenant_prefix()) {
+            if let Some(stored) = record.value.as_deref().ok().and_then(DirectoryRecord::tenant)
+                && let Some(quota) = stored.quotas.messages_per_day
+                && let Some(tenant) = key.split_once('.').and_then(|(_, name)| name.parse().ok())
+            {
+                let (alias, today) = (directory.alias(&tenant), day_number(clock.now()));
+                let spent = self.history.spent(&alias, today).await.ok()?;
+                problems.extend(stored::of_quota(&tenant, spent, quota));
+            }
+        }
+        Some(problems)
+    }
+
+    fn all_webhooks(&self) -> impl Iterator<Item = Arc<StoredWebhook>> + use<> {
+        let records = self.webhooks.list(&api::webhook_prefix(None));
+        records.into_iter().filter_map(|(_, record)| record.value.ok())
+    }
+
+    /// Without the queue, every service looks as if it had stopped.
+    fn queue_works(&self) -> bool {
+        let outages =
+            [&kinds::NATS_DOWN, &kinds::DISK_FULL, &kinds::QUEUE_UNAVAILABLE, &kinds::STORAGE_FULL];
+        self.queue.is_connected() && !outages.into_iter().any(|kind| self.has(kind))
+    }
+
+    fn has(&self, kind: &Kind) -> bool {
+        self.problems.list().current.iter().any(|problem| problem.kind == kind.name)
+    }
+}
+
+fn lag(coverage: &Coverage, now: Timestamp) -> Option<Problem> {
+    let until = coverage.written_until.filter(|until| *until + MAX_LOG_LAG < now)?;
+    let summary = format!("The message log is written only until {}.", time(until));
+    Some(kinds::LOG_LAGS.about("", summary))
+}
+
+fn gap(coverage: &Coverage) -> Option<Problem> {
+    let (first, last) = (coverage.gaps.first()?, coverage.gaps.last()?);
+    let gaps = count(coverage.gaps.len() as u64, "gap");
+    let (since, until) = (time(first.since), time(last.until));
+    let summary = format!("The message log has {gaps} between {since} and {until}.");
+    Some(kinds::LOG_GAP.about("", summary).since(first.since))
+}

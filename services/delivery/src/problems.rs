@@ -1,0 +1,77 @@
+//! Reports the problems that only a worker sees: those of its sources, its resolvers and its way to Redis (ADR 78).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::Problem;
+use records::Problems;
+use records::problems::words::sentence;
+use records::problems::{Reporter, kinds};
+use routing::{Answer, Records};
+use tokio::time::sleep;
+
+use crate::pull::intake::Intake;
+use crate::sources::pools::Pools;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Resolvers that answer for neither of these names do not work.
+const PROBES: [&str; 2] = [".", "gmail.com"];
+
+/// Reports until it is dropped. `dns` asks the worker's resolvers.
+pub(crate) async fn report(intake: Arc<Intake>, dns: Records, problems: Problems) {
+    let of_sources = async {
+        let reporter = problems.reporter();
+        loop {
+            let troubles = intake.settler.troubles.problems(intake.clock.now());
+            reporter.set(outages(&intake.sources.pools()).chain(troubles));
+            sleep(INTERVAL).await;
+        }
+    };
+    tokio::join!(
+        of_sources,
+        resolvers(&intake, &dns, problems.reporter()),
+        redis(&intake, problems.reporter())
+    );
+}
+
+fn outages(pools: &Pools) -> impl Iterator<Item = Problem> {
+    pools.outlets().filter_map(move |outlet| {
+        let ((fault, since), name) = (outlet.outage()?, outlet.name());
+        let way = outlet.connector.relay().map_or("source", |_| "relay");
+        let summary = sentence(&format!("The {way} {name} does not work: {fault}"));
+        let problem = kinds::SOURCE_DOWN.about(name, summary).since(since);
+        Some(match pools.has_substitute(name) {
+            true => problem,
+            false => problem.critical().effect("The mail of its pool waits."),
+        })
+    })
+}
+
+/// A failed lookup may be the fault of the recipient's domain. So the resolvers are then asked for other names.
+async fn resolvers(intake: &Intake, dns: &Records, reporter: Reporter) {
+    let mut is_down = false;
+    loop {
+        let missing = intake.policies.missing_for_dane();
+        if intake.settler.troubles.take_failed_lookup() || missing.is_some() || is_down {
+            let answers = tokio::join!(dns.mx(PROBES[0]), dns.mx(PROBES[1]));
+            is_down = answers == (Answer::Silence, Answer::Silence);
+        }
+        reporter.set(match (is_down, missing) {
+            (true, _) => Some(kinds::DNS_DOWN.about("", "A worker's DNS resolvers do not answer.")),
+            (false, Some(need)) => {
+                let summary = format!("No resolver of a worker gives {}.", need.as_str());
+                Some(kinds::DNSSEC_FAILS.about("", summary))
+            }
+            (false, None) => None,
+        });
+        sleep(INTERVAL).await;
+    }
+}
+
+async fn redis(intake: &Intake, reporter: Reporter) {
+    loop {
+        let error = intake.history.memory().await.err();
+        reporter.set(error.map(|_| kinds::REDIS_DOWN.about("", "Redis does not answer.")));
+        sleep(2 * INTERVAL).await;
+    }
+}

@@ -1,0 +1,82 @@
+//! Asks ingest for the list of problems, and says what is known of the way back.
+
+use std::time::Duration;
+
+use api::internal::ProblemReport;
+use model::{Clock as _, Problem, SystemClock};
+use prost::Message as _;
+use queue::{Queue, Topic};
+use records::problems::kinds::has_lasted;
+use records::problems::words::time;
+use tokio::time::{sleep, timeout};
+
+use super::{CHECK_TIMEOUT, Finding, Grade};
+use crate::config::Config;
+
+/// An ingest that is starting can miss a request, so it is asked this often.
+const ATTEMPTS: usize = 3;
+const PAUSE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Finds nothing if the queue cannot be reached or is not set up. The check of NATS reports that.
+pub(super) async fn check(config: &Config) -> Vec<Finding> {
+    let checking = async {
+        let settings = config.nats.settings(config.ingest.longest_stay());
+        let queue = Queue::connect(settings).await.ok()?;
+        let (listed, way_back) = tokio::join!(listed(&queue), way_back(config, &queue));
+        queue.close().await;
+        Some(way_back.into_iter().chain(listed).collect())
+    };
+    let checked = timeout(CHECK_TIMEOUT, checking).await;
+    checked.ok().flatten().unwrap_or_default()
+}
+
+async fn listed(queue: &Queue) -> Vec<Finding> {
+    if let Some(problems) = ask(queue).await {
+        let running =
+            Finding::fine("ingest", "running, and has listed the problems of all processes");
+        return [running].into_iter().chain(problems.into_iter().map(finding)).collect();
+    }
+    let status = timeout(ANSWER_TIMEOUT, queue.replica_status()).await;
+    if matches!(status, Ok(Ok(status)) if status.streams == 0) {
+        return Vec::new();
+    }
+    let found = "does not answer, so no mail is accepted, and the problems of other processes are not known";
+    vec![Finding::new("ingest", Grade::Bad, found, "Start `postrider ingest`.")]
+}
+
+async fn ask(queue: &Queue) -> Option<Vec<Problem>> {
+    for _ in 0..ATTEMPTS {
+        let answer = queue.request(Topic::Problems, Vec::new().into(), ANSWER_TIMEOUT).await;
+        if let Some(Ok(report)) = answer.ok().flatten().map(ProblemReport::decode) {
+            return Some(report.problems.into_iter().filter_map(api::problem_from_wire).collect());
+        }
+        sleep(PAUSE).await;
+    }
+    None
+}
+
+/// Somebody who asks right after a change also learns of a cause that is too young for the list.
+fn finding(problem: Problem) -> Finding {
+    let has_lasted = has_lasted(&problem, SystemClock.now());
+    let mut finding = Finding::of(problem);
+    if !has_lasted {
+        finding.grade = Grade::Doubtful;
+        finding.found.push_str(" This has just begun, and may pass.");
+    }
+    finding
+}
+
+/// Only a stranger can test incoming port 25. A bounce that has arrived is such a test.
+async fn way_back(config: &Config, queue: &Queue) -> Option<Finding> {
+    let host = &config.domains.publishing.as_ref()?.return_path_host;
+    let last = timeout(ANSWER_TIMEOUT, queue.reports().last_arrival()).await.ok()?.ok()?;
+    let evidence = match last {
+        Some(at) => format!("the last bounce or complaint arrived at {}", time(at)),
+        None => "no bounce or complaint has arrived yet".to_owned(),
+    };
+    Some(Finding::fine(
+        "way back",
+        format!("incoming port 25 of {host} was not tested; {evidence}"),
+    ))
+}
