@@ -200,18 +200,30 @@ async fn a_full_disk_loses_nothing() -> anyhow::Result<()> {
     cannot_write(&disk, &api, &mut books).await?;
     println!("{} arrived", cluster.ledger()?.len());
 
+    lists(&api, &["disk_full"]).await?;
+
     disk.make_room()?;
     // Room alone does not help a server that has failed to write.
     tokio::time::sleep(STATE_CHECK_INTERVAL).await;
     refuses(&submit_until_refused(&api, &mut books).await?, "QUEUE_NOT_WRITABLE", "restart");
     cluster.stack()?.nats_mut()[0].restart().await?;
     go_on(&cluster, &mut books, count).await?;
+    lists(&api, &[]).await?;
     eventually("every job is settled", PATIENCE, async || {
         let unsettled = broker::unsettled(cluster.nats_url()?).await?;
         Ok((unsettled == 0).then_some(()))
     })
     .await?;
     end(cluster, &books, count).await
+}
+
+/// Waits until the tenant's list of problems has exactly these kinds.
+async fn lists(api: &Api, kinds: &[&str]) -> anyhow::Result<()> {
+    eventually(&format!("the problems are {kinds:?}"), PATIENCE, async || {
+        let problems = api.current_problems().await?;
+        Ok(problems.iter().map(|problem| &problem.kind).eq(kinds).then_some(()))
+    })
+    .await
 }
 
 /// A cluster that is still sending when its queue is full.

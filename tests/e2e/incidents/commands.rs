@@ -1,9 +1,11 @@
 //! Runs `top`, `why` and `doctor` as an operator would, and finds the causes that their text names.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use futures_util::future::try_join_all;
+use model::{Clock as _, SystemClock};
 use tests::{ADMIN_KEY, Cluster, PATIENCE, Verbs, eventually};
 
 use self::Cause::*;
@@ -50,7 +52,7 @@ const WORDS: [(Cause, &[&str]); 16] = [
         NatsDown,
         &["no nats-server is connected", "Start the nats-server", "queue cannot be reached"],
     ),
-    (StoreFull, &["storage is over 80 % full", "Raise max_file_store"]),
+    (StoreFull, &["Raise max_file_store"]),
     (ExpiringCertificate, &["certificate expires in"]),
 ];
 
@@ -137,6 +139,17 @@ impl Operator {
         let printed = self.verbs.run(&args).await?;
         Ok((printed.code == Some(0), printed.out + &printed.err))
     }
+}
+
+/// Replaces the files of ingest's certificate by one that is valid for about so many `days`.
+pub(super) fn renew_certificate(cluster: &mut Cluster, days: u64) -> anyhow::Result<()> {
+    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()])?;
+    let end = u64::try_from(SystemClock.now().as_second())? + days * 86_400;
+    params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end);
+    let (key, files) =
+        (rcgen::KeyPair::generate()?, &cluster.stack()?.reconfigure(|_| {})?.ingest.tls);
+    std::fs::write(&files.certificate, params.self_signed(&key)?.pem())?;
+    Ok(std::fs::write(&files.key, key.serialize_pem())?)
 }
 
 fn causes(text: &str) -> Vec<Cause> {

@@ -1,10 +1,8 @@
 //! For each incident in docs/operate.md, the listed commands name the true cause, and no command names a wrong one.
 
-use std::time::Duration;
-
 use futures_util::future::try_join_all;
 use mailsim::config::{RawDownWindow, RawProvider, Tls};
-use model::{ByteSize, Clock as _, SystemClock};
+use model::ByteSize;
 use postrider::config::RawConfig;
 use rustix::process::Signal;
 use tests::{Cluster, Setup, configure, letter, limited, odd_provider, provider};
@@ -12,7 +10,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::commands::Cause::{self, *};
 use super::commands::Command::{self, Doctor, Top, Why};
-use super::commands::{ALL, Operator};
+use super::commands::{ALL, Operator, renew_certificate};
 use crate::PROGRAM;
 use crate::support::broker;
 
@@ -20,12 +18,11 @@ use crate::support::broker;
 const BLACK_HOLE: &str = "127.0.2.1";
 const MESSAGES: usize = 12;
 
-/// Each provider with its incident, and the commands that must name it.
-const PROVIDERS: [(&str, Cause, &[Command]); 6] = [
+/// Each provider with its incident, and the commands that must name it. None is a problem of the whole installation.
+const PROVIDERS: [(&str, Cause, &[Command]); 5] = [
     ("limited", OurRateLimit, &[Top, Why]),
     ("throttling", ProviderRateLimit, &[Top, Why]),
     ("down", RefusedConnections, ALL),
-    ("distrusting", Blocklist, &[Top, Why]),
     ("unreachable", BlockedPort, ALL),
     ("tarpit", SilentServer, ALL),
 ];
@@ -52,7 +49,7 @@ async fn incidents_of_one_provider() -> anyhow::Result<()> {
         let request = letter(&format!("bounce+{number}@gmail.example"));
         operator.id = cluster.api(0)?.submit(request).await?.message_id;
     }
-    operator.learns(Bounces, &[Top, Why]).await?;
+    operator.learns(Bounces, ALL).await?;
     cluster.finish().await
 }
 
@@ -74,7 +71,7 @@ async fn incidents_of_the_services() -> anyhow::Result<()> {
     operator.learns(NoFeedback, &[Doctor]).await?;
     cluster.stack()?.start_feedback().await?;
 
-    renew_certificate(&mut cluster, Duration::from_secs(5 * 86_400))?;
+    renew_certificate(&mut cluster, 5)?;
     operator.learns(ExpiringCertificate, &[Doctor]).await?;
     cluster.finish().await
 }
@@ -119,8 +116,6 @@ fn providers(config: &mut RawConfig) {
     let mut own_limit = limited("limited", 1);
     own_limit.limits.rate = Some("1/min".into());
     config.delivery.providers = vec![own_limit];
-    let listed =
-        "mail: say 554 5.7.1 Service unavailable: client host blocked using zen.spamhaus.org";
     config.mailsim.providers = vec![
         provider("gmail"),
         provider("limited"),
@@ -129,7 +124,6 @@ fn providers(config: &mut RawConfig) {
             down: vec![RawDownWindow { from: "0s".into(), until: "1h".into() }],
             ..provider("down")
         },
-        odd_provider("distrusting", Tls::Offered, listed),
         RawProvider {
             address: Some(BLACK_HOLE.into()),
             elsewhere: true,
@@ -155,19 +149,4 @@ async fn black_hole(port: u16) -> anyhow::Result<(TcpListener, TcpStream)> {
     socket.bind(address)?;
     let listener = socket.listen(0)?;
     Ok((listener, TcpStream::connect(address).await?))
-}
-
-/// Configures a certificate for ingest that is valid for about `time`.
-fn renew_certificate(cluster: &mut Cluster, time: Duration) -> anyhow::Result<()> {
-    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()])?;
-    let end = SystemClock.now().checked_add(time)?.as_second().try_into()?;
-    params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end);
-    let key = rcgen::KeyPair::generate()?;
-    let (certificate_file, key_file) = (cluster.file("short.pem"), cluster.file("short.key"));
-    std::fs::write(&certificate_file, params.self_signed(&key)?.pem())?;
-    std::fs::write(&key_file, key.serialize_pem())?;
-    cluster.reconfigure(|config| {
-        config.ingest.tls.certificate = certificate_file.to_string_lossy().into();
-        config.ingest.tls.key = key_file.to_string_lossy().into();
-    })
 }

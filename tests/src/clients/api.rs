@@ -8,6 +8,7 @@ use api::v1::limits_client::LimitsClient;
 use api::v1::log_client::LogClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
+use api::v1::problems_client::ProblemsClient;
 use api::v1::reputation_client::ReputationClient;
 use api::v1::submission_client::SubmissionClient;
 use api::v1::watch_request::Start;
@@ -88,6 +89,16 @@ impl Api {
     /// `postrider.v1.Operations`.
     pub fn operations(&self) -> OperationsClient<InterceptedService<Channel, Key>> {
         OperationsClient::with_interceptor(self.channel.clone(), self.key.clone())
+    }
+
+    /// The current problems that this key sees.
+    pub async fn current_problems(&self) -> Result<Vec<api::v1::Problem>, Status> {
+        let mut client = ProblemsClient::with_interceptor(self.channel.clone(), self.key.clone());
+        Ok(client
+            .list_problems(api::v1::ListProblemsRequest::default())
+            .await?
+            .into_inner()
+            .problems)
     }
 
     /// `postrider.v1.Reputation`.
