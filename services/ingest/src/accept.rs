@@ -98,6 +98,7 @@ impl Acceptor {
         submission: &mut Submission,
     ) -> Result<SubmitResponse, Refusal> {
         self.readiness.check()?;
+        origin.check(tenant)?;
         let is_dry_run = request.dry_run;
         let request = self.complete(tenant, request, &origin, key.as_ref()).await?;
         let (mut draft, earlier) = self.check(tenant, request, &origin).await?;
@@ -116,6 +117,7 @@ impl Acceptor {
                 (self.check_domains(&draft)?, self.quotas.charge_or_wait(&draft).await?)
             }
             Origin::BounceMail => (None, self.charge_bounce_mail(&draft).await?),
+            Origin::OwnMail => (None, None),
         };
         let submitted = draft.submitted();
         draft.sends_bounce_mail = self.sends_bounce_mail(&draft, &origin);
@@ -129,7 +131,8 @@ impl Acceptor {
         };
         self.quotas.refund_refused(charge, &stored).await;
         let recipients = stored?;
-        if let Some(contents) = self.contents.as_ref().filter(|_| screened.needs_jobs()) {
+        let may_keep = screened.needs_jobs() && !origin.is_own_mail();
+        if let Some(contents) = self.contents.as_ref().filter(|_| may_keep) {
             contents.keep(&draft, &submitted);
         }
         for event in screened.missing_events(&draft) {
@@ -172,7 +175,7 @@ impl Acceptor {
         let mut request = match origin {
             Origin::Api => self.compute(tenant, request, read).await?,
             // An SMTP session has read the options already.
-            Origin::Smtp(_) | Origin::BounceMail => request,
+            Origin::Smtp(_) | Origin::BounceMail | Origin::OwnMail => request,
         };
         let key = key.filter(|_| request.class == i32::from(api::v1::Class::Unspecified));
         let record =
@@ -237,7 +240,8 @@ impl Acceptor {
         request: SubmitRequest,
         work: impl FnOnce(SubmitRequest) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        match request.encoded_len() >= LARGE_REQUEST || request.personalizations.len() > FEW_COPIES {
+        match request.encoded_len() >= LARGE_REQUEST || request.personalizations.len() > FEW_COPIES
+        {
             true => self.memory.compute(tenant, move || work(request)).await?,
             false => work(request),
         }

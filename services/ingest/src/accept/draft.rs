@@ -1,5 +1,6 @@
 //! A checked request: everything that the jobs of a message have in common.
 
+mod copies;
 pub(crate) mod personal;
 
 use std::collections::{BTreeMap, HashSet};
@@ -28,7 +29,6 @@ use crate::content::compose::compose;
 use crate::content::raw::{Dated, canonicalise};
 use crate::content::summary::summary;
 use crate::content::tags::{add_header_tags, check_tags};
-use crate::content::template::Template;
 use crate::content::tls_required::declines_tls_policies;
 
 /// The maximum length of a campaign or list name, in bytes.
@@ -108,10 +108,7 @@ impl Draft {
         let mut violations = Violations::default();
         let idempotency = Idempotency::of(&request, key_day, &mut violations);
         let id = idempotency.as_ref().map_or_else(MessageId::fresh, |key| key.message_id(tenant));
-        let path: fn(usize) -> String = match request.personalizations.is_empty() {
-            true => |index| format!("recipients[{index}]"),
-            false => |index| format!("personalizations[{index}].to"),
-        };
+        let path = recipient_path(&request);
         let form = Form::take(&mut request, &mut violations);
         let mut class = class(request.class, &mut violations);
         let parts = match &request.content {
@@ -175,44 +172,6 @@ impl Draft {
         match form {
             Some(form) => draft.personalized(form, config),
             None => Ok(draft),
-        }
-    }
-
-    /// Checks each recipient's copy, and replaces the content by the template that they share.
-    fn personalized(mut self, mut form: Form, config: &Config) -> Result<Self, Refusal> {
-        let mut violations = Violations::default();
-        self.warnings.extend(form.warning.take());
-        let mut personal = Personal::new(form, self.content, &mut violations);
-        let (recipients, labels) = (&mut self.recipients, &self.labels);
-        let add = |index, address: &Address| personal.add(index, address, labels, config);
-        self.requested.retain(recipients, add, &mut violations);
-        self.content = personal.template.bytes.clone();
-        self.personal = Some(personal);
-        violations.finish(Some(self))
-    }
-
-    /// The content to keep: without tracked links if this is called before they are added, and without anybody's values.
-    pub(crate) fn submitted(&self) -> Bytes {
-        self.personal.as_ref().map_or(&self.content, Personal::submitted).clone()
-    }
-
-    /// The size of the largest copy, without the fields that Postrider adds to each.
-    pub(crate) fn largest_size(&self) -> usize {
-        let largest = |personal: &Personal| personal.template.size + personal.most_added_bytes();
-        self.personal.as_ref().map_or(self.content.len(), largest)
-    }
-
-    /// Keeps subjects out of the events.
-    pub(crate) fn hide_subjects(&mut self) {
-        Arc::make_mut(&mut self.summary).subject.clear();
-        self.personal.iter_mut().for_each(Personal::hide_subjects);
-    }
-
-    /// Replaces the template of a personalized message by one with tracked links.
-    pub(crate) fn set_template(&mut self, template: Template) {
-        if let Some(personal) = &mut self.personal {
-            (self.content, self.is_tracked) = (template.bytes.clone(), template.is_tracked);
-            personal.template = template;
         }
     }
 
@@ -284,12 +243,6 @@ impl Draft {
         summary
     }
 
-    /// The header fields, labels and values of one recipient.
-    fn own_copy(&self, recipient: &Address) -> OwnCopy {
-        let personal = self.personal.as_ref().and_then(|it| it.copy(recipient, &self.labels));
-        personal.unwrap_or_else(|| OwnCopy { labels: self.labels.clone(), ..OwnCopy::default() })
-    }
-
     /// Whether the sender gets bounce mail if the job for `recipient` fails.
     fn wants_bounce_mail(&self, recipient: &Address) -> bool {
         self.sends_bounce_mail && !self.without_bounce_mail.contains(recipient)
@@ -331,6 +284,14 @@ impl Draft {
             values,
             postponed_for: None,
         }
+    }
+}
+
+/// Names the field of `request` that has the recipient with an index.
+fn recipient_path(request: &SubmitRequest) -> fn(usize) -> String {
+    match request.personalizations.is_empty() {
+        true => |index| format!("recipients[{index}]"),
+        false => |index| format!("personalizations[{index}].to"),
     }
 }
 

@@ -71,7 +71,8 @@ impl RequestedRecipients {
             let RequestedRecipient::Address(at) = requested else { continue };
             let address = &all[*at];
             if let Err(problem) = check(index, address) {
-                let refused = refused(&address.to_string(), &problem, INVALID_VALUES, &mut self.detail_bytes);
+                let refused =
+                    refused(&address.to_string(), &problem, INVALID_VALUES, &mut self.detail_bytes);
                 *requested = RequestedRecipient::Refused(refused);
                 problems.push((index, problem));
                 continue;
@@ -157,9 +158,12 @@ pub(crate) fn recipients(
                 });
                 RequestedRecipient::Address(*at)
             }
-            Err(problem) if has_addresses => {
-                RequestedRecipient::Refused(refused(text, &problem.to_string(), NO_ADDRESS, &mut detail_bytes))
-            }
+            Err(problem) if has_addresses => RequestedRecipient::Refused(refused(
+                text,
+                &problem.to_string(),
+                NO_ADDRESS,
+                &mut detail_bytes,
+            )),
             // The check of its header field reports it.
             Err(_) if is_shown(index, text) => continue,
             Err(problem) => {
@@ -207,7 +211,8 @@ mod tests {
     fn read(texts: &[&str]) -> Result<(Vec<Address>, RequestedRecipients), String> {
         let mut violations = Violations::default();
         let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
-        let found = recipients(&texts, |index| format!("recipients[{index}]"), None, &mut violations);
+        let found =
+            recipients(&texts, |index| format!("recipients[{index}]"), None, &mut violations);
         let found = violations.finish(Some(found));
         found.map_err(|refused| refused.message().to_owned())
     }

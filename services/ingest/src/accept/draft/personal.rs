@@ -94,7 +94,8 @@ impl Personal {
         }
         let mut violations = Violations::default();
         let copy = OwnCopy::build(form, given, labels, variables, &mut violations);
-        let sizes = variables.iter().zip(&copy.values).map(|(variable, value)| variable.size(value));
+        let sizes =
+            variables.iter().zip(&copy.values).map(|(variable, value)| variable.size(value));
         let growth: usize = sizes.sum();
         let added_bytes = growth + copy.fields.len();
         if growth > GROWTH_LIMIT {
