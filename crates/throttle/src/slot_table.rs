@@ -164,6 +164,11 @@ impl SlotTable {
         self.slots.len()
     }
 
+    /// The number of waiters without a slot.
+    pub(crate) fn waiters(&self) -> usize {
+        self.slot_waiters.len()
+    }
+
     /// Whether slot `id` is one of the `count` oldest.
     pub(crate) fn is_among_oldest(&self, id: SlotId, count: u32) -> bool {
         self.slots.range(..id).count() < count as usize

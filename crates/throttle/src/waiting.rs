@@ -1,7 +1,7 @@
 //! Waits for a token in its turn, or for a slot.
 //!
 //! Every waiter for a token joins the path's queue, also for the first token of a connection. A waiter for a slot
-//! asks again and again. In the meantime it is registered as a waiter without a slot.
+//! asks again and again, unless many others do. In the meantime it is registered as a waiter without a slot.
 
 mod slot_ticket;
 
@@ -19,6 +19,9 @@ use crate::{Address, Limits, Mode, Reason, Scope, SlotGuard, Target, Wait, Waite
 
 /// How often a waiter looks whether a pause or a cap still applies. Another worker may end it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// About this many waiters without a slot keep asking Redis for one, chosen by chance. A provider can have thousands of
+/// sites. The others lose nothing: a slot that is given up goes to the waiter whose turn it is.
+const ASKING_WAITERS: usize = 16;
 
 impl Throttle {
     /// Waits for one token of a path or a sending domain for `waiter`, in the order of classes and then of arrival.
@@ -89,6 +92,10 @@ impl Throttle {
             sleep(wait.retry_after).await;
             if waiter.next_class().is_none() {
                 return Err(wait);
+            }
+            if rand::random_range(0..gate.slot_table().waiters().max(1)) >= ASKING_WAITERS {
+                wait = Wait::for_connection(Duration::MAX);
+                continue;
             }
             wait = match self.open_in_turn(gate, address, waiter).await {
                 Err(again) if again.reason == Reason::ConnectionsInUse => again,

@@ -1,6 +1,7 @@
 //! All sites of a worker: opens their sessions, postpones their jobs, and removes sites without work.
 
 mod backlogs;
+mod crowds;
 mod limits;
 
 use std::collections::HashMap;
@@ -13,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use runtime::Tasks;
 use throttle::Bottleneck;
 
+use self::crowds::Crowds;
 use crate::config::{Config, Transport, TransportTable};
 use crate::connect::waits::Waits;
 use crate::job::ActiveJob;
@@ -62,6 +64,7 @@ pub(crate) struct Sites {
     /// The slow window.
     slow: Window,
     recalls: Arc<Recalls>,
+    crowds: Arc<Crowds>,
     sender: Arc<Sender>,
     tasks: Tasks,
 }
@@ -86,6 +89,7 @@ impl Sites {
             max_kept_bytes: slow_bytes - slow_bytes / PASSING_SHARE as u64,
             slow: Window::new(slow_jobs, slow_bytes, Stay::Bounded),
             recalls: Arc::new(Recalls::new(room)),
+            crowds: Arc::default(),
             sender,
             tasks,
         }
@@ -124,6 +128,9 @@ impl Sites {
             .entry((route.site().clone(), transport, Arc::clone(pool)))
             .or_insert_with(|| Arc::new(self.site(placement, transport)));
         active.recalled = active.recalled.take().filter(|recalled| site.keeps(recalled));
+        if self.crowds.keep_out(site, &active) {
+            return self.postpone_until_recalled(active, site.cause());
+        }
         self.choose_window(site, &active);
         site.push_back(active);
         if site.is_slow() {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use queue::Tag;
+use model::Class;
+use queue::{Tag, Waitlist};
 use tokio::time::Instant;
 
 use super::Site;
@@ -76,6 +77,15 @@ impl Site {
         } else {
             self.causes.provider
         }
+    }
+
+    /// The waitlist and class of the next job, if the site waits for its first connection with the mail of one tenant.
+    pub(crate) fn in_line_for(&self) -> Option<(Waitlist, Class)> {
+        let state = self.lock();
+        let class = state.waiting.next_class().filter(|_| state.sessions.connections() == 0)?;
+        let tenant = state.waiting.sole_tenant(class)?.clone();
+        drop(state);
+        Some((Waitlist::new(self.cause(), &tenant), class))
     }
 
     /// The causes that jobs can wait for here. A job that was recalled for another one must not hold up its waitlist.

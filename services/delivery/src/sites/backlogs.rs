@@ -22,6 +22,7 @@ impl Sites {
         let recalled = self.recalls.measure();
         let room = self.max_kept_jobs.saturating_sub(recalled).max(self.recalls.room.all);
         let mut slow = self.all();
+        self.crowds.count(&slow, self.min_share());
         slow.retain(|site| {
             site.release_recalled();
             site.measure()
