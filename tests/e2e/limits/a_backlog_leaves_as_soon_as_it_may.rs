@@ -86,6 +86,39 @@ async fn a_backlog_leaves_when_its_pool_is_back() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
+/// Each domain is a site of its own with one job, so no site has a backlog.
+#[tokio::test]
+async fn the_many_sites_of_one_provider_wait_in_the_queue() -> anyhow::Result<()> {
+    const ADDRESS: &str = "127.0.9.1";
+    let (first, all) = (sized(40, 400), sized(150, 20_000));
+    let setup = setup().configured(|config| {
+        config.mailsim.providers =
+            vec![RawProvider { address: Some(ADDRESS.into()), ..provider("microsoft365") }];
+    });
+    let cluster = setup.start_with(1).await?;
+    let domain = |number| format!("d{number}.microsoft365.example");
+    let records = (0..all).map(|number| {
+        let host = format!("d{number}.mail.protection.outlook.com.");
+        format!("{}. 60 IN MX 10 {host}\n{host} 60 IN A {ADDRESS}\n", domain(number))
+    });
+    std::fs::write(cluster.stack()?.zone_file(), records.collect::<String>())?;
+    cluster.administer("limit set microsoft365 --rate 1/d").await?;
+    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let mail = |number| bulk(&format!("ann@{}", domain(number)));
+    submit_all(&api, (0..first).map(mail), |answer| books.accepted(answer)).await?;
+    eventually("the first sites wait for the cap", patience(), async || {
+        Ok(cluster.administer("top").await?.contains("our cap: 1/d").then_some(()))
+    })
+    .await?;
+    sleep(Duration::from_secs(3)).await;
+    submit_all(&api, (first..all).map(mail), |answer| books.accepted(answer)).await?;
+    stands_still(&cluster).await?;
+
+    cluster.administer("limit set microsoft365 --rate 100000/s --rate 10000000/d").await?;
+    all_arrive_once(&cluster, &mut books).await?;
+    cluster.finish().await
+}
+
 /// A few jobs are attempted, and keep their retry schedule. The others wait for the next probe.
 #[tokio::test]
 async fn a_backlog_leaves_when_its_provider_is_back() -> anyhow::Result<()> {
