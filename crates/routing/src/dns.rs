@@ -108,8 +108,6 @@ enum Weight {
 pub(crate) struct Dns {
     servers: Vec<Server>,
     timeout: Duration,
-    /// One permit per query, which holds a socket for every server.
-    permits: Semaphore,
     query_limit: QueryLimit,
 }
 
@@ -149,8 +147,7 @@ impl Dns {
         Ok(Self {
             servers: servers.into_iter().map(asking).collect::<Result<_, NetError>>()?,
             timeout: settings.timeout,
-            permits,
-            query_limit: QueryLimit::new(),
+            query_limit: QueryLimit::new(permits),
         })
     }
 
@@ -213,7 +210,6 @@ impl Dns {
 
     /// Runs a query to all servers, within the limits on sockets and on unanswered queries.
     pub(crate) async fn in_turn<T>(&self, query: impl Future<Output = T>) -> T {
-        let _permit = self.permits.acquire().await;
         self.query_limit.run(query).await
     }
 

@@ -2,6 +2,8 @@
 //!
 //! A campaign to thousands of domains starts thousands of queries at once. A server's buffer holds a few hundred. The
 //! others would be lost and repeated, until mail is deferred because there is no answer.
+//!
+//! The queries of such a campaign wait in a line of their own, so that those of urgent mail do not wait behind them.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -15,22 +17,44 @@ const MAX_RECENT_QUERIES: usize = 128;
 /// How long an unanswered query holds its slot, so that unresponsive domains do not delay others.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The slots for recent queries.
-pub(crate) struct QueryLimit(Semaphore);
+tokio::task_local! {
+    static GIVES_WAY: ();
+}
+
+/// Runs `lookups` so that their queries give way to all others. Answers from the cache come at once, as always.
+pub fn giving_way<F: Future>(lookups: F) -> impl Future<Output = F::Output> {
+    GIVES_WAY.scope((), lookups)
+}
+
+/// The slots for queries.
+pub(crate) struct QueryLimit {
+    /// One permit per query, which holds a socket for every server.
+    sockets: Semaphore,
+    recent: Semaphore,
+    /// Queries that give way need one of these first. So few of them are in line for the other slots.
+    giving_way: Semaphore,
+}
 
 impl QueryLimit {
-    pub(crate) fn new() -> Self {
-        Self(Semaphore::new(MAX_RECENT_QUERIES))
+    /// A limit with one of `sockets` for each unanswered query.
+    pub(crate) fn new(sockets: Semaphore) -> Self {
+        let slots = || Semaphore::new(MAX_RECENT_QUERIES);
+        Self { sockets, recent: slots(), giving_way: slots() }
     }
 
     /// Runs a query as soon as a slot is free.
     pub(crate) async fn run<T>(&self, answer: impl Future<Output = T>) -> T {
+        let first = match GIVES_WAY.try_get() {
+            Ok(()) => Some(self.giving_way.acquire().await),
+            Err(_) => None,
+        };
+        let _socket = self.sockets.acquire().await;
         let mut answer = pin!(answer);
-        let slot = self.0.acquire().await;
+        let slot = self.recent.acquire().await;
         if let Ok(answer) = timeout(SLOT_TIMEOUT, &mut answer).await {
             return answer;
         }
-        drop(slot);
+        drop((first, slot));
         answer.await
     }
 }
@@ -43,9 +67,26 @@ mod tests {
 
     use super::*;
 
+    fn limit() -> QueryLimit {
+        QueryLimit::new(Semaphore::new(1000))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_overtakes_those_that_give_way() {
+        let (limit, round_trip) = (limit(), Duration::from_millis(100));
+        let campaign = join_all((0..5000).map(|_| giving_way(limit.run(sleep(round_trip)))));
+        let urgent = async {
+            sleep(round_trip / 2).await;
+            let begun = Instant::now();
+            limit.run(async { begun.elapsed() }).await
+        };
+        let (_, waited) = tokio::join!(campaign, urgent);
+        assert!(waited <= round_trip, "{waited:?}");
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_slow_server_is_not_asked_faster_than_it_answers() {
-        let (limit, server, open) = (QueryLimit::new(), Mutex::new(()), Semaphore::new(270));
+        let (limit, server, open) = (limit(), Mutex::new(()), Semaphore::new(270));
         let questions = (0..3000).map(|_| {
             limit.run(async {
                 let _open = open.try_acquire().expect("lost, for the buffer is full");
@@ -58,7 +99,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silent_servers_hold_up_other_questions_for_a_second() {
-        let (limit, begun) = (QueryLimit::new(), Instant::now());
+        let (limit, begun) = (limit(), Instant::now());
         let silent =
             join_all((0..MAX_RECENT_QUERIES).map(|_| limit.run(sleep(Duration::from_secs(10)))));
         let other = limit.run(async { begun.elapsed() });

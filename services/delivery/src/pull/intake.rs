@@ -13,7 +13,7 @@ use bytes::Bytes;
 use classify::SmtpStage;
 use futures_util::FutureExt as _;
 use model::{
-    Clock, EnhancedCode, EventKind, Job, Postponement, Provider, Reply, Timestamp, Verdict,
+    Class, Clock, EnhancedCode, EventKind, Job, Postponement, Provider, Reply, Timestamp, Verdict,
 };
 use queue::{Blobs, Publisher, Pulled, QueueError, ScheduledBatch};
 use redis_state::History;
@@ -108,7 +108,11 @@ impl Intake {
 
     /// Like [`take`](Self::take), for a job that is in progress already.
     pub(crate) async fn dispatch(&self, mut active: ActiveJob) {
-        let decided = AssertUnwindSafe(self.decide(&active)).catch_unwind().await;
+        let deciding = match active.job.class {
+            Class::Transactional => self.decide(&active).left_future(),
+            Class::Bulk => routing::giving_way(self.decide(&active)).right_future(),
+        };
+        let decided = AssertUnwindSafe(deciding).catch_unwind().await;
         let next = decided.unwrap_or_else(|_| {
             tracing::error!(job = %active.job.id, "screening panicked, quarantining the job");
             let detail = "the job could not be read, because of a bug in Postrider".to_owned();
