@@ -170,6 +170,7 @@ func TestMountCheckCanBeTurnedOff(t *testing.T) {
 func TestNotesGiveTheCapacityOfRedis(t *testing.T) {
 	for values, want := range map[string]string{
 		"": "1024 MiB: about 512000 recipients in 3d",
+		`config: { message_log: { url: "postgres://db/log" } }`:                                   "1024 MiB: about 2560000 recipients a day",
 		"redis: { resources: { limits: { memory: 8Gi } } }\nconfig: { redis: { retention: 1d } }": "4096 MiB: about 2048000 recipients in 1d",
 	} {
 		if notes := mustRender(t, values).notes; !strings.Contains(notes, want) {

@@ -14,5 +14,6 @@ mod a_stopped_worker_sends_nothing_late;
 mod a_vital_task_ends_its_process;
 mod a_wiped_queue_is_set_up_again;
 mod redis_catches_up_after_a_pause;
+mod redis_fails_over;
 mod sigterm_drains_without_duplicates;
 mod sigterm_ends_sessions_in_every_state;

@@ -1,5 +1,6 @@
 //! The message log: search and statistics.
 
+mod a_log_keeps_redis_small;
 mod any_events_are_counted_once;
 mod the_log_equals_the_ledger;
 mod the_log_is_optional;

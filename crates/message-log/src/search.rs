@@ -143,6 +143,18 @@ impl MessageLog {
         .await
     }
 
+    /// The tenant of a message or a job, for the administrator, who need not name it.
+    pub async fn owner(&self, id: MessageId) -> Result<Option<Tenant>, LogError> {
+        let query = "SELECT tenant FROM mail WHERE message = $1 OR job = $1 LIMIT 1";
+        let id = Uuid::from_bytes(*id.as_bytes());
+        self.read(None, async |client| {
+            let rows = client.query(query, &[&id]).await?;
+            let name: Option<&str> = rows.first().map(|row| row.try_get(0)).transpose()?;
+            Ok(name.and_then(|name| name.parse().ok()))
+        })
+        .await
+    }
+
     /// The row of one job. Unlike [`mail`](Self::mail), this also finds the blank row of an erased recipient.
     pub async fn job(&self, tenant: &Tenant, job: JobId) -> Result<Option<Mail>, LogError> {
         let query = format!(

@@ -11,6 +11,11 @@ pub enum HistoryError {
     /// The configured address has a user without a password.
     #[error("has a user without a password; write redis://user:password@host:port")]
     NoPassword,
+    /// The configured address names Sentinels, and has another form.
+    #[error(
+        "is not an address with Sentinels; write redis+sentinel://host1:26379,host2:26379/NAME, with the NAME of the primary"
+    )]
+    SentinelAddress,
     /// Redis failed a moment ago, and it is not yet time to try again.
     #[error("redis is unavailable")]
     Unavailable,
@@ -41,7 +46,9 @@ impl HistoryError {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Unavailable | Self::Timeout | Self::Failed(_) => true,
-            Self::Address(_) | Self::NoPassword | Self::Unreadable(_) => false,
+            Self::Address(_) | Self::NoPassword | Self::SentinelAddress | Self::Unreadable(_) => {
+                false
+            }
         }
     }
 }

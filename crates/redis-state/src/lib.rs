@@ -15,12 +15,14 @@
 //! - A tenant can only read its own entries.
 //! - Every key expires, and the records of a job or message have a maximum size.
 
+mod address;
 mod bounce_mail;
 mod completion;
 mod error;
 mod eviction;
 mod idempotency;
 mod keys;
+mod kind;
 mod last_use;
 mod link;
 mod pending_writes;
@@ -34,9 +36,11 @@ mod settings;
 mod timeline;
 mod unknown;
 
+pub use address::Address;
 pub use bounce_mail::BounceMailClaim;
 pub use error::HistoryError;
 pub use idempotency::{Claim, KeyUse};
+pub use kind::WrongKind;
 pub use persistence::Persistence;
 pub use quota::{Spending, Spent};
 pub use settings::Settings;
@@ -68,19 +72,8 @@ struct Inner {
     process: String,
 }
 
-/// Checks that `url` is the address of a Redis. The error does not contain the URL, because it may have a password.
-pub fn check_url(url: &str) -> Result<(), HistoryError> {
-    let client = redis::Client::open(url).map_err(HistoryError::Address)?;
-    let login = client.get_connection_info().redis_settings();
-    if login.username().is_some() && login.password().is_none_or(str::is_empty) {
-        return Err(HistoryError::NoPassword);
-    }
-    Ok(())
-}
-
 impl History {
-    /// A history in the Redis at `url`, such as `redis://redis:6379`, `rediss://…` or
-    /// `redis+unix:///run/redis.sock`.
+    /// A history in the Redis at `url`, as [`Address::parse`] reads it.
     ///
     /// Does not connect: the first call does. Fails only if `url` is not valid.
     pub fn connect(url: &str, settings: Settings) -> Result<Self, HistoryError> {

@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, Pipeline, RedisError};
+use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, Pipeline, RedisError, RedisResult};
 use tokio::time::{Instant, timeout};
 
 use crate::pending_writes::PendingWrites;
-use crate::{HistoryError, Settings};
+use crate::{Address, HistoryError, Settings};
 
 /// Requests that may wait to be written; the default of 50 makes bursts queue behind each other.
 const PIPELINE_BUFFER: usize = 1024;
 const FULL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Link {
-    client: Client,
+    address: Address,
     config: AsyncConnectionConfig,
     deadline: Duration,
     connect_timeout: Duration,
@@ -47,13 +47,13 @@ struct State {
 
 impl Link {
     pub(crate) fn open(url: &str, settings: &Settings) -> Result<Self, HistoryError> {
-        let client = Client::open(url).map_err(HistoryError::Address)?;
+        let address = Address::parse(url)?;
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(settings.connect_timeout))
             .set_response_timeout(Some(settings.deadline))
             .set_pipeline_buffer_size(PIPELINE_BUFFER);
         Ok(Self {
-            client,
+            address,
             config,
             deadline: settings.deadline,
             connect_timeout: settings.connect_timeout,
@@ -89,8 +89,9 @@ impl Link {
 
     /// Sends `command` over a connection of its own. A failure is not logged, and does not affect other calls.
     pub(crate) async fn probe<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, HistoryError> {
-        let dialled = self.client.get_multiplexed_async_connection_with_config(&self.config);
-        let mut redis = dialled.await.map_err(HistoryError::Failed)?;
+        let dialled = timeout(self.connect_timeout, Box::pin(self.connect())).await;
+        let mut redis =
+            dialled.map_err(|_| HistoryError::Timeout)?.map_err(HistoryError::Failed)?;
         command.query_async(&mut redis).await.map_err(HistoryError::Failed)
     }
 
@@ -165,8 +166,7 @@ impl Link {
     }
 
     async fn dial(&self) -> Result<Connection, HistoryError> {
-        let dialled = self.client.get_multiplexed_async_connection_with_config(&self.config);
-        let failure = match timeout(self.connect_timeout, dialled).await {
+        let failure = match timeout(self.connect_timeout, self.connect()).await {
             Ok(Ok(redis)) => return Ok(self.keep(redis)),
             Ok(Err(error)) => HistoryError::Failed(error),
             Err(_elapsed) => HistoryError::Timeout,
@@ -174,6 +174,11 @@ impl Link {
         let generation = self.state().generation;
         self.disconnect(generation, &failure);
         Err(failure)
+    }
+
+    async fn connect(&self) -> RedisResult<MultiplexedConnection> {
+        let client = self.address.primary().await?;
+        client.get_multiplexed_async_connection_with_config(&self.config).await
     }
 
     fn keep(&self, redis: MultiplexedConnection) -> Connection {

@@ -54,7 +54,7 @@ pub use learning::tracker::{Answer, Attempt};
 pub use limits::Limits;
 pub use limits::defaults::{Defaults, Origin, ProviderLimits, Value};
 pub use limits::scope::{Address, Scope, Target};
-pub use link::Mode;
+pub use link::{Locate, Mode};
 pub use settings::Settings;
 pub use slot::SlotGuard;
 pub use throttle::{AddressError, Throttle};

@@ -7,10 +7,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use redis::aio::MultiplexedConnection;
 use redis::{
-    AsyncConnectionConfig, Client, FromRedisValue, Pipeline, RedisError, ScriptInvocation,
+    AsyncConnectionConfig, Client, FromRedisValue, Pipeline, RedisError, RedisResult,
+    ScriptInvocation,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -42,8 +44,11 @@ pub(crate) struct Connection {
     generation: u64,
 }
 
+/// Finds the server for a new connection. With Sentinels, that is another one after a failover.
+pub type Locate = Box<dyn Fn() -> BoxFuture<'static, RedisResult<Client>> + Send + Sync>;
+
 pub(crate) struct Link {
-    client: Client,
+    locate: Locate,
     config: AsyncConnectionConfig,
     deadline: Duration,
     connect_timeout: Duration,
@@ -60,19 +65,19 @@ struct State {
 }
 
 impl Link {
-    pub(crate) fn open(url: &str, settings: &Settings) -> Result<Self, RedisError> {
+    pub(crate) fn new(locate: Locate, settings: &Settings) -> Self {
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(settings.connect_timeout))
             .set_response_timeout(Some(settings.deadline))
             .set_pipeline_buffer_size(PIPELINE_BUFFER);
-        Ok(Self {
-            client: Client::open(url)?,
+        Self {
+            locate,
             config,
             deadline: settings.deadline,
             connect_timeout: settings.connect_timeout,
             state: Mutex::default(),
             mode: watch::Sender::new(Mode::Local),
-        })
+        }
     }
 
     pub(crate) fn mode(&self) -> Mode {
@@ -124,7 +129,9 @@ impl Link {
 
     /// Opens a new connection, but does not use it yet.
     pub(crate) async fn dial(&self) -> Result<Connection, Unavailable> {
-        let dialled = self.client.get_multiplexed_async_connection_with_config(&self.config);
+        let dialled = async {
+            (self.locate)().await?.get_multiplexed_async_connection_with_config(&self.config).await
+        };
         let redis = match timeout(self.connect_timeout, dialled).await {
             Ok(Ok(redis)) => redis,
             Ok(Err(error)) => return Err(self.start_outage(&mut self.state(), &error)),

@@ -16,7 +16,7 @@ use crate::gate::Gate;
 use crate::heartbeat;
 use crate::learning::sharing::Backup;
 use crate::lease::LeaseTerms;
-use crate::link::{Link, Unavailable};
+use crate::link::{Link, Locate, Unavailable};
 use crate::path_use::PathUse;
 use crate::release::Release;
 use crate::scripts::{Caller, Decision, Scripts, TokenRequest};
@@ -78,7 +78,17 @@ impl Throttle {
         url: &str,
         settings: Settings,
     ) -> Result<(Self, impl Future<Output = ()> + Send + 'static + use<>), AddressError> {
-        let link = Link::open(url, &settings).map_err(AddressError)?;
+        let client = redis::Client::open(url).map_err(AddressError)?;
+        let locate: Locate = Box::new(move || Box::pin(std::future::ready(Ok(client.clone()))));
+        Ok(Self::connect_through(locate, settings))
+    }
+
+    /// Like [`connect`](Self::connect), for a Redis that can move: `locate` finds it for each new connection.
+    pub fn connect_through(
+        locate: Locate,
+        settings: Settings,
+    ) -> (Self, impl Future<Output = ()> + Send + 'static + use<>) {
+        let link = Link::new(locate, &settings);
         let inner = Arc::new(Inner {
             link,
             scripts: Scripts::new(),
@@ -98,7 +108,7 @@ impl Throttle {
         });
         let (releases, released) = mpsc::unbounded_channel();
         let heartbeat = heartbeat::run(Arc::clone(&inner), released);
-        Ok((Self { inner, releases }, heartbeat))
+        (Self { inner, releases }, heartbeat)
     }
 
     /// Asks for a connection to `target` for `waiter`, and for the token of its first message with it.

@@ -1,7 +1,8 @@
 //! The gRPC service `Messages`: timelines from Redis or from the message log, and events as they happen.
 
+mod cancel;
 mod job_status;
-mod logged;
+pub(crate) mod logged;
 pub(crate) mod look_up;
 mod watch_filter;
 
@@ -12,25 +13,24 @@ use std::time::Duration;
 use access::caller::Caller;
 use access::keys::tenant_of;
 use access::memory::{Memory, MessagePermits, or_busy};
-use access::refusal::violations::{invalid, quoted, status, status_with_retry, unavailable_so};
+use access::refusal::violations::{invalid, quoted, status, unavailable_so};
 use api::v1::messages_server::Messages;
 use api::v1::{
     CancelRequest, CancelResponse, GetRequest, GetResponse, JobStatus, WatchRequest, WatchResponse,
 };
-use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt as _, future, stream};
-use message_log::MessageLog;
-use model::{Class, Clock, DirectoryRecord, Domain, JobId, MessageId, Tenant, Timestamp};
+use model::{Clock, DirectoryRecord, JobId, MessageId, Tenant, Timestamp};
 use prost::Message as _;
 use queue::{Canceller, QueueError};
-use records::{Directory, Erasures, Feed};
-use redis_state::{History, Timeline};
+use records::{Directory, Feed};
+use redis_state::History;
 use runtime::Shutdown;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::job_status::decisive;
 use self::job_status::job_status;
+use self::logged::Logged;
 use self::look_up::{MessageJobs, look_up, unknown_id};
 use self::watch_filter::WatchFilter;
 
@@ -42,17 +42,13 @@ const READ_CONCURRENCY: usize = 10;
 /// it.
 const LAG: Duration = Duration::from_secs(3);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The unknown ids that a tenant may cancel within a day, and when to try again after that.
-const MAX_UNKNOWN_IDS: u64 = 1000;
-const UNKNOWN_IDS_RETRY: Duration = Duration::from_secs(3600);
 
 /// The service `postrider.v1.Messages`.
 pub(crate) struct MessagesService {
     pub(crate) history: History,
-    pub(crate) log: Option<MessageLog>,
+    pub(crate) logged: Logged,
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) feed: Feed,
-    pub(crate) erasures: Erasures,
     pub(crate) canceller: Canceller,
     pub(crate) memory: Arc<Memory>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -73,20 +69,22 @@ impl Messages for MessagesService {
             Some(_) => Ok(None),
             None => self.find_recent(&tenant, id).await,
         };
-        if self.log.is_some() || matches!(found, Ok(Some(_))) {
+        if self.logged.log.is_some() || matches!(found, Ok(Some(_))) {
             self.acquire_answer_memory(&tenant, permits).await?;
         }
         let recent = match found {
             Ok(Some(found)) => {
                 let page = self.recent(&tenant, &found, &page_token).await?;
-                if !page_token.is_empty() || logged::is_whole(&page, found.jobs.len()) {
+                let is_whole = logged::is_whole(&page, found.jobs.len())
+                    && self.logged.is_recent(&page.jobs, self.clock.now());
+                if !page_token.is_empty() || is_whole {
                     return Ok(Response::new(page));
                 }
                 Ok(Some(page))
             }
             other => other.map(|_| None),
         };
-        match (self.logged(&tenant, id, log_token.unwrap_or_default()).await, recent) {
+        match (self.logged.page(&tenant, id, log_token.unwrap_or_default()).await, recent) {
             (Ok(Some(page)), _) | (_, Ok(Some(page))) => Ok(Response::new(page)),
             (_, Err(status)) | (Err(status), _) => Err(status),
             (Ok(None), Ok(None)) => Err(unknown_id(&self.history, id).await),
@@ -100,41 +98,7 @@ impl Messages for MessagesService {
         let tenant = tenant_of(&request)?;
         let permits = request.extensions().get::<MessagePermits>().cloned();
         let id = message_id(&request.into_inner().id)?;
-        let Some(found) = self.find(&tenant, id).await? else {
-            return Err(self.cancel_unknown(&tenant, id).await);
-        };
-        self.acquire_answer_memory(&tenant, permits).await?;
-        let (now, mut response) = (Instant::now(), CancelResponse::default());
-        let mut unreadable = None;
-        if found.message == id {
-            // Also for jobs whose events are not projected yet.
-            let cancelled = self.canceller.cancel_message(&tenant, id).await;
-            cancelled.map_err(|error| not_cancelled(&error))?;
-        }
-        for jobs in found.jobs.chunks(READ_CONCURRENCY) {
-            let timelines =
-                self.history.timelines(&tenant, jobs).await.map_err(history_unavailable)?;
-            for (job, timeline) in timelines {
-                match cancellable(job, &timeline) {
-                    Ok(Some((class, destination))) => {
-                        let cancelled =
-                            self.canceller.cancel_job(&tenant, class, &destination, job, now).await;
-                        cancelled.map_err(|error| not_cancelled(&error))?;
-                        response.cancelling_job_ids.push(job.to_string());
-                    }
-                    Ok(None) => response.ended_job_ids.push(job.to_string()),
-                    // Still cancel the other jobs.
-                    Err(problem) => unreadable = Some(problem),
-                }
-            }
-        }
-        if let Some(problem) = unreadable {
-            // Workers need no events to find the cancellation.
-            let cancelled = self.canceller.cancel_unknown(&tenant, id).await;
-            cancelled.map_err(|error| not_cancelled(&error))?;
-            return Err(problem);
-        }
-        Ok(Response::new(response))
+        self.cancel_jobs(&tenant, id, permits).await.map(Response::new)
     }
 
     type WatchStream = WatchStream;
@@ -202,7 +166,7 @@ impl MessagesService {
         id: MessageId,
     ) -> Result<Option<MessageJobs>, Status> {
         match look_up(&self.history, &self.directory, tenant, id).await? {
-            None if !self.is_logged(tenant, id).await => self.find(tenant, id).await,
+            None if !self.logged.has(tenant, id).await => self.find(tenant, id).await,
             found => Ok(found),
         }
     }
@@ -229,31 +193,6 @@ impl MessagesService {
             permits.push(or_busy(self.memory.answer(tenant)).await?);
         }
         Ok(())
-    }
-
-    /// Stores a cancellation for an id without a history, because Redis may have lost it. Returns
-    /// the status for the client.
-    ///
-    /// The number of such ids is limited: every worker keeps them for as long as mail may wait.
-    async fn cancel_unknown(&self, tenant: &Tenant, id: MessageId) -> Status {
-        match self.history.count_unknown(&self.directory.alias(tenant)).await {
-            Ok(..=MAX_UNKNOWN_IDS) => {}
-            Ok(_) => {
-                let problem = "id: unknown, and 1000 unknown ids were already cancelled within 24 hours; if the message is yours and still queued, it will be sent";
-                return status_with_retry(
-                    Code::ResourceExhausted,
-                    "TOO_MANY_UNKNOWN",
-                    problem,
-                    UNKNOWN_IDS_RETRY,
-                );
-            }
-            Err(error) => return history_unavailable(error),
-        }
-        if let Err(error) = self.canceller.cancel_unknown(tenant, id).await {
-            return not_cancelled(&error);
-        }
-        let problem = "id: unknown, older than redis.retention, or of another tenant; if the message is yours and still queued, it will not be sent";
-        status(Code::NotFound, "MESSAGE_UNKNOWN", problem)
     }
 }
 
@@ -330,10 +269,6 @@ fn not_an_id(text: &str) -> String {
     format!("{text} {problem}. Ids look like 0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f; {remedy}")
 }
 
-fn not_cancelled(error: &QueueError) -> Status {
-    unavailable_so(error, "and the message may still be sent; cancel it again")
-}
-
 pub(crate) fn history_unavailable(error: redis_state::HistoryError) -> Status {
     tracing::warn!(%error, "timeline not read");
     status(
@@ -345,20 +280,6 @@ pub(crate) fn history_unavailable(error: redis_state::HistoryError) -> Status {
 
 pub(crate) fn interrupted(error: &QueueError) -> Status {
     unavailable_so(error, "so events cannot be read at the moment; try again from the last cursor")
-}
-
-/// The class and destination of a job, unless it has ended; an error if this build can read none of its events.
-fn cancellable(job: JobId, timeline: &Timeline) -> Result<Option<(Class, Domain)>, Status> {
-    let decode = |event: &Bytes| api::decode_event(event).ok();
-    let events: Vec<model::Event> = timeline.events.iter().filter_map(decode).collect();
-    let Some(first) = events.first() else {
-        let problem = format!(
-            "id: the events of job {job} cannot be read; upgrade ingest. If the job still waits, it will not be sent"
-        );
-        return Err(status(Code::FailedPrecondition, "RECORD_UNREADABLE", &problem));
-    };
-    let has_ended = events.iter().any(model::Event::is_terminal);
-    Ok((!has_ended).then(|| (first.class, first.recipient.domain().clone())))
 }
 
 /// Whether a watch is for the events of sources, which belong to no tenant. The listing of a domain has one.

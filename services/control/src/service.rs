@@ -25,7 +25,7 @@ use classify::Classifier;
 use message_log::MessageLog;
 use model::{Clock, DirectoryRecord};
 use queue::Queue;
-use records::{Directory, Erasures, Feed, Leader};
+use records::{Directory, Feed, Leader};
 use redis_state::History;
 use runtime::{ServiceHealth, Tasks};
 use telemetry::Metrics;
@@ -37,6 +37,7 @@ use crate::domains::DomainDeps;
 use crate::follow::{guard, timelines};
 use crate::limits::LimitsService;
 use crate::messages::MessagesService;
+use crate::messages::logged::Logged;
 use crate::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::privacy::follow_erasures;
 use crate::reputation::blocklists::BlocklistService;
@@ -97,12 +98,19 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     );
     let tenants =
         Tenants { directory: directory.clone(), keys: Arc::clone(keys), clock: Arc::clone(clock) };
+    let logged = Logged {
+        log: deps.log.clone(),
+        history: history.clone(),
+        directory: directory.clone(),
+        erasures: erasures.clone(),
+    };
     let list = deps.suppressions.clone();
     suppressions::watch(&list.known, records, metrics);
     let suppressions =
-        suppressions::start(list, queue, feed.clone(), history, Arc::clone(clock), memory, tasks)
+        suppressions::start(list, queue, feed.clone(), &logged, Arc::clone(clock), memory, tasks)
             .await?;
-    let operations = operations(&deps, tenants.clone(), health.clone(), tasks).await?;
+    let operations =
+        operations(&deps, tenants.clone(), logged.clone(), health.clone(), tasks).await?;
     let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
     let webhooks = webhooks::start(queue, records, tenants.clone(), sealer, dialable).await;
     let remover = Remover {
@@ -133,7 +141,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
         .add_service(reputation(&deps, &operations, blocklists, dmarc))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(TlsServer::new(TlsService::new(records.follow().await, clock)))
-        .add_service(messages(memory, &deps, directory.clone(), feed, &erasures, tasks).await?)
+        .add_service(messages(memory, &deps, directory.clone(), feed, logged, tasks).await?)
         .add_service(TrackingServer::new(TrackingService {
             tenants: tenants.clone(),
             domains: Arc::clone(&domains),
@@ -149,6 +157,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
 async fn operations(
     deps: &Deps,
     tenants: Tenants,
+    logged: Logged,
     health: ServiceHealth,
     tasks: &Tasks,
 ) -> anyhow::Result<OperationsService> {
@@ -170,6 +179,7 @@ async fn operations(
             queue: deps.queue.clone(),
             publisher: deps.queue.publisher(),
             history: deps.history.clone(),
+            logged,
             clock: Arc::clone(&deps.clock),
             classifier,
             tenants,
@@ -227,16 +237,15 @@ async fn messages(
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
     feed: Feed,
-    erasures: &Erasures,
+    logged: Logged,
     tasks: &Tasks,
 ) -> anyhow::Result<MessagesServer<MessagesService>> {
     let canceller = deps.queue.canceller().await;
     let service = MessagesServer::new(MessagesService {
         history: deps.history.clone(),
-        log: deps.log.clone(),
+        logged,
         directory,
         feed,
-        erasures: erasures.clone(),
         canceller: canceller.context("open the cancellations")?,
         memory: Arc::clone(memory),
         clock: Arc::clone(&deps.clock),

@@ -185,7 +185,7 @@ impl Reader {
                 return known;
             }
             if waited.unsigned_abs() >= MAX_HISTORY_LAG {
-                return or_logged(known, self.log.as_ref(), tenant, job).await;
+                return or_logged(known, &logged_events(self.log.as_ref(), tenant, job).await);
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -218,36 +218,34 @@ pub(crate) async fn earlier_event(
     Ok(events.min_by_key(|event| !is_delivery(event)))
 }
 
-/// `known` if it is a delivery. Otherwise the job's delivery or acceptance from the message log, if that answers in time.
-pub(crate) async fn or_logged(
-    known: Option<v1::Event>,
+/// The events of a job in the message log, with its acceptance first. Empty if the log does not answer in time.
+pub(crate) async fn logged_events(
     log: Option<&MessageLog>,
     tenant: &Tenant,
     job: JobId,
-) -> Option<v1::Event> {
-    if known.as_ref().is_some_and(is_delivery) {
-        return known;
-    }
+) -> Vec<v1::Event> {
     let logged = async {
         let row = log?.job(tenant, job).await.ok()??;
         let rests = log?.events(tenant, std::slice::from_ref(&row)).await;
         let rests = rests.ok()?.remove(&job);
         let whole = |rest| api::logged_event(tenant, job, &row.details, rest);
-        let mut events = rests.iter().flatten().map(|rest| whole(Some(rest)));
+        let mut events = vec![whole(None)];
+        events.extend(rests.iter().flatten().map(|rest| whole(Some(rest))));
         // An erasure blanks the events and keeps the state. A complaint must still count against its mail.
-        let by_state = (row.outcome.state >= State::Delivered).then(|| v1::Event {
+        events.extend((row.outcome.state >= State::Delivered).then(|| v1::Event {
             kind: v1::EventKind::Delivered.into(),
             occurred_at: Some(api::timestamp_to_wire(row.outcome.state_at)),
             ..whole(None)
-        });
-        events
-            .find(is_delivery)
-            .or(by_state)
-            .or_else(|| known.clone())
-            .or_else(|| Some(whole(None)))
+        }));
+        Some(events)
     };
-    let logged = timeout(LOG_TIMEOUT, logged).await;
-    logged.ok().flatten().or(known)
+    timeout(LOG_TIMEOUT, logged).await.ok().flatten().unwrap_or_default()
+}
+
+/// The job's delivery if it is among the `logged` events, or else the event that is `known`, or else its acceptance.
+pub(crate) fn or_logged(known: Option<v1::Event>, logged: &[v1::Event]) -> Option<v1::Event> {
+    let delivery = logged.iter().find(|event| is_delivery(event));
+    delivery.cloned().or(known).or_else(|| logged.first().cloned())
 }
 
 pub(crate) fn is_delivery(event: &v1::Event) -> bool {

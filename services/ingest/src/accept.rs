@@ -71,6 +71,7 @@ pub(crate) struct Acceptor {
     /// Whether the last wait for space in the event buffer timed out.
     pub(crate) events_are_stuck: AtomicBool,
     pub(crate) history: History,
+    pub(crate) log: Option<message_log::MessageLog>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) readiness: Readiness,
     pub(crate) alignment: Alignment,

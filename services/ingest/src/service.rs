@@ -40,8 +40,8 @@ pub struct Deps {
     pub records: records::Records,
     /// The timelines.
     pub history: History,
-    /// Whether there is a message log, which can keep the content of messages.
-    pub has_log: bool,
+    /// The message log, if there is a database.
+    pub log: Option<message_log::MessageLog>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// The address of tracked links and the keys that sign them, if the installation has one.

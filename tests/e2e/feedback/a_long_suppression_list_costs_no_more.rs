@@ -31,8 +31,8 @@ struct Cost {
 async fn a_long_suppression_list_costs_no_more() -> anyhow::Result<()> {
     let count = sized(2 * CONTESTED, 20_000_000);
     let setup = Setup::new(PROGRAM).with_cluster_lanes().tenant("small");
-    let setup = setup.configured(|config| config.feedback.guard = false);
-    let mut cluster = setup.start_with(1).await?;
+    let mut cluster = setup.administered().saying_anything().start_with(1).await?;
+    cluster.administer("guard set --action warn").await?;
     let added = cluster.verbs_of(1)?.run(&["suppression", "add", "one@b.example"]).await?;
     assert_eq!(added.code, Some(0), "{added:?}");
     let empty = [bounce_cost(&cluster, "first").await?, list_cost(&cluster).await?];

@@ -11,15 +11,18 @@ use crate::{History, HistoryError};
 const CLICK_TTL: Duration = Duration::from_secs(10);
 
 impl History {
-    /// Adds one to the job's `counter`, and returns it. The job's counters expire after `ttl`.
+    /// Adds one to the job's `counter`, and returns it. A missing counter starts from `known`. The job's counters expire
+    /// after `ttl`.
     pub async fn count_engagement(
         &self,
         job: JobId,
         counter: &str,
+        known: u64,
         ttl: Duration,
     ) -> Result<u64, HistoryError> {
         let key = self.inner.keys.engagement(job);
         let mut count = redis::pipe();
+        count.cmd("HSETNX").arg(&key).arg(counter).arg(known).ignore();
         count.cmd("HINCRBY").arg(&key).arg(counter).arg(1);
         count.cmd("PEXPIRE").arg(&key).arg(milliseconds(ttl)).ignore();
         let (count,): (u64,) = self.inner.link.run(&count).await?;

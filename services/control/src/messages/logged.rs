@@ -1,15 +1,17 @@
-//! Answers `Messages.Get` from the message log, if Redis no longer has the whole history.
+//! Answers from the message log, if Redis no longer has the whole history (ADR 77).
 
 use std::time::Duration;
 
 use api::v1::{Event, GetResponse, JobStatus};
 use message_log::{Mail, MessageLog, State};
-use model::{JobId, MessageId, Tenant};
+use model::{DirectoryRecord, JobId, MessageId, Tenant, Timestamp};
 use prost::Message as _;
+use records::{Directory, Erasures};
+use redis_state::History;
 use tonic::Status;
 
 use super::job_status::status_of;
-use super::{MAX_PAGE_BYTES, MessagesService, READ_CONCURRENCY, jobs_after};
+use super::{MAX_PAGE_BYTES, READ_CONCURRENCY, jobs_after};
 use crate::log;
 
 /// The start of the tokens of pages from the log, whose jobs can have another order than those in Redis.
@@ -17,9 +19,49 @@ pub(super) const TOKEN_PREFIX: &str = "log:";
 /// How long a message that may be new waits for the log, before it waits for its history in Redis.
 const QUICK: Duration = Duration::from_millis(500);
 
-impl MessagesService {
+/// The mail that the log knows. Without a log, it knows none.
+#[derive(Clone)]
+pub(crate) struct Logged {
+    pub(crate) log: Option<MessageLog>,
+    pub(crate) history: History,
+    pub(crate) directory: Directory<DirectoryRecord>,
+    pub(crate) erasures: Erasures,
+}
+
+impl Logged {
+    /// The tenant of a message or a job.
+    pub(crate) async fn owner(&self, id: MessageId) -> Result<Option<Tenant>, Status> {
+        match &self.log {
+            Some(log) => log.owner(id).await.map_err(log::status),
+            None => Ok(None),
+        }
+    }
+
+    /// The rows of a message or a job, without those of erased recipients and of a removed tenant with the same name.
+    pub(crate) async fn mail(&self, tenant: &Tenant, id: MessageId) -> Result<Vec<Mail>, Status> {
+        let Some(log) = &self.log else {
+            return Ok(Vec::new());
+        };
+        let mut mail = log.mail(tenant, id).await.map_err(log::status)?;
+        mail.retain(|it| {
+            let (recipient, at) = (it.details.recipient_key, it.details.accepted_at);
+            !self.directory.was_removed_since(tenant, at)
+                && !self.erasures.erased_since(tenant, recipient, at)
+        });
+        Ok(mail)
+    }
+
+    /// Whether the `statuses` of a message from Redis are all that it ever had there. Its jobs expire one by one.
+    pub(crate) fn is_recent(&self, statuses: &[JobStatus], now: Timestamp) -> bool {
+        let is_recent = |event: &Event| {
+            let accepted_at = event.accepted_at.as_ref().and_then(api::timestamp_from_wire);
+            accepted_at.is_some_and(|at| now < at + self.history.retention())
+        };
+        statuses.iter().flat_map(|status| &status.events).any(is_recent)
+    }
+
     /// Whether the log has `id`, if the id does not tell its age.
-    pub(super) async fn is_logged(&self, tenant: &Tenant, id: MessageId) -> bool {
+    pub(super) async fn has(&self, tenant: &Tenant, id: MessageId) -> bool {
         let Some(log) = self.log.as_ref().filter(|_| id.made_at().is_none()) else {
             return false;
         };
@@ -28,7 +70,7 @@ impl MessagesService {
     }
 
     /// The page of a message or a job that follows `token`. `None` if the log does not have it.
-    pub(super) async fn logged(
+    pub(crate) async fn page(
         &self,
         tenant: &Tenant,
         id: MessageId,
@@ -37,12 +79,7 @@ impl MessagesService {
         let Some(log) = &self.log else {
             return Ok(None);
         };
-        let mut mail = log.mail(tenant, id).await.map_err(log::status)?;
-        mail.retain(|it| {
-            let (recipient, at) = (it.details.recipient_key, it.details.accepted_at);
-            !self.directory.was_removed_since(tenant, at)
-                && !self.erasures.erased_since(tenant, recipient, at)
-        });
+        let mail = self.mail(tenant, id).await?;
         let Some(first) = mail.first() else {
             return Ok(None);
         };

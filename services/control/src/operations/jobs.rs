@@ -7,7 +7,7 @@ use access::refusal::violations::unavailable_so;
 use api::internal::{HeldJob, ProviderTraffic, WorkerQuestion};
 use api::v1::{Cause, Event as WireEvent, ExplainResponse, Explanation, JobStatus, Limit, TopRow};
 use classify::Classifier;
-use model::{Clock, Event, JobId, Order, Provider, Selectable, Tenant};
+use model::{Clock, Event, JobId, MessageId, Order, Provider, Selectable, Tenant};
 use queue::{Publisher, Queue, QueueError};
 use redis_state::History;
 use tokio::time::Instant;
@@ -18,6 +18,7 @@ use super::forecast::Forecast;
 use super::snapshots::{Snapshot, Snapshots, WorkerReports, ask};
 use super::top;
 use crate::messages;
+use crate::messages::logged::Logged;
 use crate::messages::look_up::{MessageJobs, look_up, unknown_id};
 use crate::reputation::GuardRecords;
 use crate::tenants::Tenants;
@@ -30,11 +31,19 @@ pub(crate) struct Jobs {
     pub(crate) queue: Queue,
     pub(crate) publisher: Publisher,
     pub(crate) history: History,
+    pub(crate) logged: Logged,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) classifier: Classifier,
     /// The tenants to search if a request names none.
     pub(crate) tenants: Tenants,
     pub(crate) guard: GuardRecords,
+}
+
+/// The first jobs of a message.
+struct Shown {
+    message_id: String,
+    statuses: Vec<JobStatus>,
+    more_jobs: usize,
 }
 
 impl Jobs {
@@ -47,9 +56,7 @@ impl Jobs {
         suspensions: &[Arc<Order>],
         snapshots: &Snapshots,
     ) -> Result<ExplainResponse, Status> {
-        let (tenant, found) = self.find(id, tenant).await?;
-        let shown = &found.jobs[..found.jobs.len().min(MAX_JOBS)];
-        let (statuses, _) = messages::page(&self.history, &tenant, shown).await?;
+        let Shown { message_id, statuses, more_jobs } = self.shown(id, tenant).await?;
         let reports = self.ask_workers(&statuses).await;
         let reports = reports.map_err(|error| not_asked(&error))?;
         // Only an estimate behind a backlog needs the count of all waiting mail.
@@ -68,20 +75,54 @@ impl Jobs {
                 .await;
             jobs.extend(explained.map_err(|error| not_asked(&error))?);
         }
-        Ok(ExplainResponse {
-            message_id: found.message.to_string(),
-            more_jobs: (found.jobs.len() - statuses.len()) as u32,
-            jobs,
-        })
+        Ok(ExplainResponse { message_id, more_jobs: more_jobs as u32, jobs })
     }
 
-    /// Finds a message and its tenant. Waits if it may just have been accepted.
+    /// The jobs to explain: from Redis while it has them all, and otherwise from the log, if that answers.
+    async fn shown(&self, id: &str, tenant: Option<Tenant>) -> Result<Shown, Status> {
+        let id = messages::message_id(id)?;
+        let Some((tenant, found)) = self.find(id, tenant.clone()).await? else {
+            return match self.shown_by_log(id, tenant).await? {
+                Some(shown) => Ok(shown),
+                None => Err(unknown_id(&self.history, id).await),
+            };
+        };
+        let first = &found.jobs[..found.jobs.len().min(MAX_JOBS)];
+        let (statuses, _) = messages::page(&self.history, &tenant, first).await?;
+        if !self.logged.is_recent(&statuses, self.clock.now())
+            && let Ok(Some(shown)) = self.shown_by_log(id, Some(tenant)).await
+        {
+            return Ok(shown);
+        }
+        let more_jobs = found.jobs.len() - statuses.len();
+        Ok(Shown { message_id: found.message.to_string(), statuses, more_jobs })
+    }
+
+    async fn shown_by_log(
+        &self,
+        id: MessageId,
+        tenant: Option<Tenant>,
+    ) -> Result<Option<Shown>, Status> {
+        let tenant = match tenant {
+            Some(tenant) => Some(tenant),
+            None => self.logged.owner(id).await?,
+        };
+        let Some(tenant) = tenant else {
+            return Ok(None);
+        };
+        Ok(self.logged.page(&tenant, id, "").await?.map(|page| {
+            let more_jobs = page.jobs.len().saturating_sub(MAX_JOBS);
+            let statuses = page.jobs.into_iter().take(MAX_JOBS).collect();
+            Shown { message_id: page.message_id, statuses, more_jobs }
+        }))
+    }
+
+    /// Finds a message and its tenant in the timelines. Waits if it may just have been accepted.
     async fn find(
         &self,
-        id: &str,
+        id: MessageId,
         tenant: Option<Tenant>,
-    ) -> Result<(Tenant, MessageJobs), Status> {
-        let id = messages::message_id(id)?;
+    ) -> Result<Option<(Tenant, MessageJobs)>, Status> {
         let until = Instant::now() + messages::remaining_lag(id, self.clock.now());
         let all = || {
             let known = self.tenants.list(None).into_iter();
@@ -92,11 +133,11 @@ impl Jobs {
             for tenant in &tenants {
                 let found = look_up(&self.history, &self.tenants.directory, tenant, id).await?;
                 if let Some(found) = found {
-                    return Ok((tenant.clone(), found));
+                    return Ok(Some((tenant.clone(), found)));
                 }
             }
             if Instant::now() >= until {
-                return Err(unknown_id(&self.history, id).await);
+                return Ok(None);
             }
             tokio::time::sleep(messages::POLL_INTERVAL).await;
         }

@@ -7,12 +7,12 @@ use anyhow::Context as _;
 use model::Clock;
 use queue::Queue;
 use records::Feed;
-use redis_state::History;
 use runtime::Tasks;
 use suppression::{Rules, Suppressions};
 
 use super::{SuppressionsService, Writer, tidy, unnamed};
 use crate::follow;
+use crate::messages::logged::Logged;
 
 /// The dependencies of the suppression list.
 #[derive(Debug, Clone)]
@@ -28,7 +28,7 @@ pub(crate) async fn start(
     deps: SuppressionDeps,
     queue: &Queue,
     feed: Feed,
-    history: &History,
+    logged: &Logged,
     clock: Arc<dyn Clock>,
     memory: &Arc<Memory>,
     tasks: &Tasks,
@@ -39,8 +39,7 @@ pub(crate) async fn start(
     let suppressing =
         follow::suppressions::run(feed, Arc::clone(&writer), tasks.shutdown().clone());
     tasks.keep_draining("suppress by events", suppressing);
-    tasks
-        .keep("find addresses of suppressions", unnamed::run(Arc::clone(&writer), history.clone()));
+    tasks.keep("find addresses of suppressions", unnamed::run(Arc::clone(&writer), logged.clone()));
     tasks.keep("tidy the suppression list", tidy::run(Arc::clone(&writer)));
     Ok(SuppressionsService { writer, memory: Arc::clone(memory), tasks: tasks.clone() })
 }

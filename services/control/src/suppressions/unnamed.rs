@@ -1,29 +1,29 @@
 //! Finds the addresses of suppressions that have only a key.
 //!
-//! A report need not name its recipient, and feedback then reads the address from the job's timeline. That fails while
-//! Redis or every ingest is down. So ingest looks again later, each time that the age of the suppression has doubled.
+//! A report need not name its recipient, and feedback then reads the address from the job's timeline or the log. That
+//! fails while these are down. So ingest looks again later, each time that the age of the suppression has doubled.
 //! The stored list says what is missing, so a restart loses nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Address, ShardId, Suppression, Timestamp};
-use redis_state::History;
+use model::{Address, JobId, MessageId, ShardId, Suppression, Timestamp};
 use suppression::shard;
 
 use super::{WriteError, Writer};
+use crate::messages::logged::Logged;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Looks for missing addresses, forever.
-pub(super) async fn run(writer: Arc<Writer>, history: History) {
+pub(super) async fn run(writer: Arc<Writer>, logged: Logged) {
     let mut last = writer.now();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let now = writer.now();
         for (id, since) in writer.known.unnamed() {
             if has_doubled(since, last, now)
-                && let Err(error) = name_all(&writer, &history, &id).await
+                && let Err(error) = name_all(&writer, &logged, &id).await
             {
                 tracing::debug!(%error, "addresses of suppressions not added, trying again later");
             }
@@ -38,11 +38,11 @@ fn has_doubled(since: Timestamp, last: Timestamp, now: Timestamp) -> bool {
     power(last) != power(now)
 }
 
-async fn name_all(writer: &Writer, history: &History, id: &ShardId) -> Result<(), WriteError> {
+async fn name_all(writer: &Writer, logged: &Logged, id: &ShardId) -> Result<(), WriteError> {
     let (_, stored) = writer.read(id).await?;
     let unnamed: Vec<&Suppression> = shard::unnamed(&stored).collect();
     for known in unnamed {
-        if let (Some(tenant), Some(address)) = (&known.tenant, look_up(history, known).await) {
+        if let (Some(tenant), Some(address)) = (&known.tenant, look_up(logged, known).await) {
             writer.change(id, |stored| shard::name(stored, tenant, &address)).await?;
         }
     }
@@ -50,12 +50,16 @@ async fn name_all(writer: &Writer, history: &History, id: &ShardId) -> Result<()
 }
 
 /// The recipient of the job whose event caused the suppression.
-async fn look_up(history: &History, known: &Suppression) -> Option<Address> {
-    let (job, _) = known.event_id.split_once(':')?;
-    let timeline = history.job(known.tenant.as_ref()?, job.parse().ok()?).await;
-    let events = timeline.ok()??.events;
-    let mut events = events.iter();
-    events.find_map(|event| Some(api::decode_event(event).ok()?.recipient))
+async fn look_up(logged: &Logged, known: &Suppression) -> Option<Address> {
+    let (tenant, job): (_, JobId) =
+        (known.tenant.as_ref()?, known.event_id.split_once(':')?.0.parse().ok()?);
+    let timeline = logged.history.job(tenant, job).await.ok().flatten();
+    let mut events = timeline.iter().flat_map(|timeline| &timeline.events);
+    if let Some(address) = events.find_map(|event| Some(api::decode_event(event).ok()?.recipient)) {
+        return Some(address);
+    }
+    let mail = logged.mail(tenant, MessageId::from_bytes(*job.as_bytes())).await.ok()?;
+    mail.first()?.details.recipient.parse().ok()
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use tracking::{Link, MachineRules, Mail, Visit};
 
 use crate::config::Config;
 use crate::metrics::TRACKING_EVENTS;
-use crate::reader::{earlier_event, is_delivery, or_logged};
+use crate::reader::{earlier_event, is_delivery, logged_events, or_logged};
 use crate::service::Deps;
 
 /// The most jobs whose requests are recorded at once, and the most requests of each.
@@ -158,7 +158,11 @@ impl Recorder {
         let (job, kind, mail) = (token.job(), request.kind(), &request.link.mail);
         let links_clicked = self.links_clicked(job, &request.link, at).await?;
         let known = earlier_event(&self.history, &mail.tenant, job).await?;
-        let known = or_logged(known, self.log.as_ref(), &mail.tenant, job).await;
+        let logged = match known.as_ref().is_some_and(is_delivery) {
+            true => Vec::new(),
+            false => logged_events(self.log.as_ref(), &mail.tenant, job).await,
+        };
+        let known = or_logged(known, &logged);
         let delivered_at = known.as_ref().filter(|known| is_delivery(known));
         let delivered_at =
             delivered_at.and_then(|known| api::timestamp_from_wire(&known.occurred_at?));
@@ -170,8 +174,14 @@ impl Recorder {
             links_clicked,
         });
         let share = Share::of(kind, machine);
-        let ttl = counter_ttl(self.max_age, elapsed(mail.due_at, at));
-        let count = self.history.count_engagement(job, share.counter, ttl).await?;
+        let is_named = self.may_name(&token, mail).await;
+        let ttl = match is_named && self.log.is_some() && known.is_some() {
+            // The counters outlast the timeline. After that, they start from the events in the log (ADR 77).
+            true => 2 * self.history.retention(),
+            false => counter_ttl(self.max_age, elapsed(mail.due_at, at)),
+        };
+        let before = share.used_by(kind, &logged);
+        let count = self.history.count_engagement(job, share.counter, before, ttl).await?;
         if count > share.limit {
             return Ok("over_limit");
         }
@@ -189,7 +199,7 @@ impl Recorder {
             engagement: Some(engagement),
             ..about_job(&token, mail, known.unwrap_or_default())
         };
-        if !self.may_name(&token, mail).await {
+        if !is_named {
             event = anonymous(event);
         }
         self.events.record(event.encode_to_vec()).await?.await?;
@@ -237,6 +247,14 @@ impl Share {
             (_, Some(_)) => ("mo", 2, 6),
         };
         Self { counter, limit, numbered_after }
+    }
+
+    /// The highest count that one of the `events` of this `kind` has had.
+    fn used_by(&self, kind: EventKind, events: &[v1::Event]) -> u64 {
+        let of_kind = events.iter().filter(|event| event.kind() == api::kind_to_wire(kind));
+        let numbers = of_kind.filter_map(|event| event.id.rsplit(':').next()?.parse::<u64>().ok());
+        let counts = numbers.filter_map(|number| number.checked_sub(self.numbered_after));
+        counts.filter(|count| *count <= self.limit).max().unwrap_or_default()
     }
 }
 
@@ -301,6 +319,24 @@ fn anonymous(event: v1::Event) -> v1::Event {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn expired_counters_start_from_the_log() {
+        let event = |kind: v1::EventKind, id: &str| v1::Event {
+            kind: kind.into(),
+            id: id.into(),
+            ..v1::Event::default()
+        };
+        let logged = [
+            event(v1::EventKind::Delivered, "job:1:delivered"),
+            event(v1::EventKind::Opened, "job:0:opened:2"),
+            event(v1::EventKind::Opened, "job:0:opened:7"),
+        ];
+        let used = |kind, machine| Share::of(kind, machine).used_by(kind, &logged);
+        assert_eq!(used(EventKind::Opened, None), 2);
+        assert_eq!(used(EventKind::Opened, Some("proxy")), 1);
+        assert_eq!(used(EventKind::Clicked, None), 0);
+    }
 
     #[test]
     fn an_old_link_does_not_reset_the_counters_of_a_job() {

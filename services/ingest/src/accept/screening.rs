@@ -5,13 +5,24 @@
 //! Invariant: a recipient that is suppressed here gets an event, but no completion record. So a repeated call can still
 //! queue its job after the suppression has ended.
 
+use std::collections::HashMap;
+use std::time::Duration;
+
 use futures_util::{StreamExt as _, stream};
+use message_log::State;
 use model::{Address, Event, EventKind, JobId};
 use suppression::Suppressed;
+use tokio::sync::OnceCell;
 
 use super::draft::Draft;
 use super::store::published::Published;
 use super::{Acceptor, EarlierCall, MAX_IN_FLIGHT};
+
+/// How long a repeated call waits for the message log. After that, it may queue a job again.
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The states of a message's jobs in the log. They are read when the first is needed.
+type Logged = OnceCell<HashMap<JobId, State>>;
 
 /// The recipients of a message in their order, each with the reason why it needs no job, if any.
 pub(crate) struct Screened(Vec<(Address, Option<Skipped>)>);
@@ -37,20 +48,27 @@ struct Earlier {
 
 impl Acceptor {
     /// Looks up each recipient in the suppression list and, if the call may be a repetition, in the
-    /// timelines.
+    /// timelines and the log.
     pub(crate) async fn screen(&self, draft: &Draft, earlier: EarlierCall) -> Screened {
         let recipients = stream::iter(draft.recipients.clone());
+        let logged = &Logged::new();
         let screening = recipients.map(|recipient| async move {
-            let skipped = self.skipped(draft, &recipient, earlier).await;
+            let skipped = self.skipped(draft, &recipient, earlier, logged).await;
             (recipient, skipped)
         });
         Screened(screening.buffered(MAX_IN_FLIGHT).collect().await)
     }
 
-    async fn skipped(&self, draft: &Draft, to: &Address, call: EarlierCall) -> Option<Skipped> {
+    async fn skipped(
+        &self,
+        draft: &Draft,
+        to: &Address,
+        call: EarlierCall,
+        logged: &Logged,
+    ) -> Option<Skipped> {
         let earlier = match call {
             EarlierCall::None => Earlier::default(),
-            EarlierCall::Unknown | EarlierCall::Accepted => self.earlier(draft, to).await,
+            EarlierCall::Unknown | EarlierCall::Accepted => self.earlier(draft, to, logged).await,
         };
         // A recipient that an earlier call has accepted stays accepted.
         let (suppressed, has_event) = match earlier.is_queued {
@@ -64,10 +82,16 @@ impl Acceptor {
     }
 
     /// Reads the job's timeline, which outlasts the queue's deduplication window.
-    async fn earlier(&self, draft: &Draft, to: &Address) -> Earlier {
-        let mut earlier = Earlier::default();
-        let Ok(Some(timeline)) = self.history.job(&draft.tenant, draft.job_id(to)).await else {
-            return earlier;
+    async fn earlier(&self, draft: &Draft, to: &Address, logged: &Logged) -> Earlier {
+        let (mut earlier, job) = (Earlier::default(), draft.job_id(to));
+        let timeline = match self.history.job(&draft.tenant, job).await {
+            Ok(Some(timeline)) => timeline,
+            // With a log, an idempotency key outlasts the timelines (ADR 77).
+            Ok(None) => {
+                let states = logged.get_or_init(|| Box::pin(self.logged(draft))).await;
+                return states.get(&job).map_or(earlier, |state| Earlier::of(*state));
+            }
+            Err(_) => return earlier,
         };
         for event in &timeline.events {
             let event = api::decode_event(event).ok();
@@ -77,6 +101,26 @@ impl Acceptor {
             earlier.has_accepted |= event.is_some_and(|event| event.kind == EventKind::Accepted);
         }
         earlier
+    }
+
+    async fn logged(&self, draft: &Draft) -> HashMap<JobId, State> {
+        let Some(log) = &self.log else {
+            return HashMap::new();
+        };
+        match tokio::time::timeout(LOG_TIMEOUT, log.mail(&draft.tenant, draft.id)).await {
+            Ok(Ok(mail)) => mail.iter().map(|it| (it.job, it.outcome.state)).collect(),
+            Ok(Err(_)) | Err(_) => {
+                tracing::debug!("message log not read, a repeated call may be sent twice");
+                HashMap::new()
+            }
+        }
+    }
+}
+
+impl Earlier {
+    fn of(logged: State) -> Self {
+        let is_queued = logged >= State::Queued;
+        Self { is_queued, has_accepted: is_queued, has_suppressed: logged == State::NotQueued }
     }
 }
 

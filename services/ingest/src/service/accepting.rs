@@ -47,7 +47,7 @@ pub(super) async fn agent(
     let blobs = blobs.context("open the stores of bodies")?;
     let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
     tasks.keep("sweep large bodies", sweep);
-    let contents = match deps.has_log {
+    let contents = match deps.log.is_some() {
         true => Some(deps.queue.open_contents().await?),
         false => None,
     };
@@ -65,6 +65,7 @@ pub(super) async fn agent(
         contents,
         events_are_stuck: AtomicBool::new(false),
         history: deps.history.clone(),
+        log: deps.log.clone(),
         clock: Arc::clone(&deps.clock),
         readiness,
         alignment,

@@ -11,7 +11,7 @@ use message_log::MessageLog;
 use model::{Domain, SystemClock};
 use queue::{Queue, SetupError};
 use records::Records;
-use redis_state::{History, Persistence};
+use redis_state::{History, Persistence, WrongKind};
 use runtime::{Shutdown, Tasks};
 use signing::Sealer;
 use suppression::Suppressions;
@@ -107,14 +107,29 @@ where
     }
 }
 
-/// Connects to Redis. Does not wait for an unreachable server. Refuses one that is too old or that
+/// Connects to Redis. Does not wait for an unreachable server. Refuses one that is of the wrong kind, is too old, or
 /// evicts keys.
 pub(crate) async fn history(config: &Config) -> anyhow::Result<History> {
     let settings = redis_state::Settings {
-        retention: config.redis.retention,
+        retention: config.timeline_retention(),
         ..redis_state::Settings::for_cell(config.redis.cell.clone())
     };
     let history = History::connect(&config.redis.url, settings).context("use redis.url")?;
+    match history.wrong_kind().await {
+        Ok(Some(WrongKind::Cluster)) => bail!(
+            "the Redis at redis.url is a Redis Cluster, which Postrider cannot use: mail would be sent twice, and limits \
+             would not be shared; use one primary, with Sentinel or a managed service for failover"
+        ),
+        Ok(Some(WrongKind::Sentinel)) => bail!(
+            "the Redis at redis.url is a Sentinel; write redis+sentinel://host1:26379,host2:26379/NAME, with the NAME of \
+             the primary"
+        ),
+        // A process must be able to start in the middle of a failover.
+        Ok(Some(WrongKind::Replica)) => tracing::warn!(
+            "the Redis at redis.url is a replica, going on without it until it takes writes"
+        ),
+        Ok(None) | Err(_) => {}
+    }
     if let Ok(Some(version)) = history.outdated_version().await {
         bail!(
             "the Redis at redis.url has version {version}, which lacks necessary commands: mail would be sent twice; \
@@ -168,8 +183,12 @@ pub(crate) fn message_log(config: &Config) -> Option<MessageLog> {
 /// The limits all workers share, with the heartbeat running in `tasks`.
 pub(crate) fn throttle(config: &Config, tasks: &Tasks) -> anyhow::Result<Throttle> {
     let settings = throttle::Settings::for_worker(config.redis.cell.clone(), process_name());
-    let (throttle, heartbeat) =
-        Throttle::connect(&config.redis.url, settings).context("use redis.url")?;
+    let address = redis_state::Address::parse(&config.redis.url).context("use redis.url")?;
+    let locate = move || {
+        let address = address.clone();
+        async move { address.primary().await }.boxed()
+    };
+    let (throttle, heartbeat) = Throttle::connect_through(Box::new(locate), settings);
     // It ends when the last clone of the throttle is dropped.
     tasks.spawn_vital("throttle heartbeat", heartbeat.map(Ok));
     Ok(throttle)
@@ -185,11 +204,12 @@ pub(crate) async fn api(
 ) -> anyhow::Result<(ingest::Deps, control::Deps)> {
     let history = history(config).await?;
     await_keys(&history, shutdown).await;
+    let log = message_log(config);
     let ingest = ingest::Deps {
         queue: records.queue().clone(),
         records: records.clone(),
         history: history.clone(),
-        has_log: config.message_log.is_some(),
+        log: log.clone(),
         clock: Arc::new(SystemClock),
         links: config.feedback.tracking_url.clone().zip(link_keys(config, &[])?),
         suppressions: suppressions.clone(),
@@ -201,7 +221,7 @@ pub(crate) async fn api(
         queue: records.queue().clone(),
         records: records.clone(),
         history,
-        log: message_log(config),
+        log,
         clock: Arc::new(SystemClock),
         domains: domains(config)?,
         suppressions: SuppressionDeps { known: suppressions.clone(), rules: config.suppression },

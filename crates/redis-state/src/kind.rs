@@ -1,0 +1,32 @@
+//! Checks that Redis is of a kind that Postrider can use.
+
+use redis::InfoDict;
+
+use crate::{History, HistoryError};
+
+/// A kind of server that answers, and cannot store the records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WrongKind {
+    /// A node of a Redis Cluster.
+    Cluster,
+    /// A Sentinel, named as if it were the server.
+    Sentinel,
+    /// A replica. After a failover, this can pass by itself.
+    Replica,
+}
+
+impl History {
+    /// The kind of server, unless it is a single primary. Uses `INFO`, because managed servers often forbid `CONFIG`.
+    pub async fn wrong_kind(&self) -> Result<Option<WrongKind>, HistoryError> {
+        let info: InfoDict = self.inner.link.probe(&redis::cmd("INFO")).await?;
+        let text = |field| info.get::<String>(field);
+        // Valkey has the second name.
+        let mode = text("redis_mode").or_else(|| text("server_mode"));
+        Ok(match (mode.as_deref(), text("role").as_deref()) {
+            (Some("cluster"), _) => Some(WrongKind::Cluster),
+            (Some("sentinel"), _) => Some(WrongKind::Sentinel),
+            (_, Some("slave")) => Some(WrongKind::Replica),
+            _ => None,
+        })
+    }
+}
