@@ -123,7 +123,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   faults/a_stopped_process_loses_nothing \
   faults/a_stopped_worker_sends_nothing_late \
   feedback/a_bad_list_is_paused \
-  feedback/a_long_suppression_list_loads_quickly \
+  feedback/a_long_suppression_list_costs_no_more \
   limits/a_backlog_leaves_as_soon_as_it_may \
   limits/a_busy_worker_keeps_sending \
   limits/a_campaign_delays_no_other_tenant \
@@ -134,6 +134,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   limits/limits_hold_when_redis_fails \
   limits/other_mail_overtakes_a_queued_campaign \
   limits/postponed_jobs_return_in_time \
+  message_log/a_log_keeps_redis_small \
   message_log/the_log_equals_the_ledger \
   operate/top_answers_at_once \
   operate/waiting_mail_is_counted \
