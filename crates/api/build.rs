@@ -21,9 +21,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut config = tonic_prost_build::Config::new();
     // The module `json` finds a message's descriptor by its name.
     config.enable_type_names();
+    // Few events have one, and it would make all of them larger.
+    config.boxed(".postrider.v1.Event.problem");
     let all = protox::compile(public.iter().chain(&internal), [root])?;
     tonic_prost_build::configure()
         .bytes(".")
+        // Sorted, so that equal requests have equal bytes for their idempotency key.
+        .btree_map(".postrider.v1.Personalization")
+        .btree_map(".postrider.v1.SubmitRequest.default_values")
         // These hold private keys and passwords.
         .skip_debug([
             ".postrider.v1.DkimOptions",

@@ -6,6 +6,7 @@ pub mod caller;
 pub mod calls;
 pub mod keys;
 pub mod memory;
+pub mod own_mail;
 pub mod refusal;
 pub mod secret;
 
@@ -23,4 +24,6 @@ pub struct Access {
     pub keys: Arc<keys::Keys>,
     /// The memory for open calls.
     pub memory: Arc<memory::Memory>,
+    /// Sends mail that Postrider itself has written.
+    pub own_mail: own_mail::OwnMail,
 }

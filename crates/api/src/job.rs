@@ -1,8 +1,11 @@
 //! Jobs as the queue stores them.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use model::{
-    Address, Body, Dsn, Job, JobId, Labels, MessageId, Packing, Postponement, RecipientKey,
+    Address, Body, Dsn, Job, JobId, Labels, MessageId, MessageSummary, Packing, Postponement,
+    RecipientKey, SharedBody,
 };
 use prost::Message as _;
 
@@ -51,7 +54,13 @@ impl DecodeError {
 pub fn encode_job(job: &Job) -> Vec<u8> {
     let body = match &job.body {
         Body::Inline(content) => internal::job::Body::Inline(content.clone()),
-        Body::Blob(name) => internal::job::Body::Blob(internal::Blob { name: name.clone() }),
+        Body::Shared(SharedBody { name, jobs, position }) => {
+            internal::job::Body::Shared(internal::SharedBody {
+                name: name.clone(),
+                jobs: *jobs,
+                position: *position,
+            })
+        }
     };
     let packing = match job.packing {
         Packing::Plain => internal::Packing::Unspecified,
@@ -92,10 +101,12 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         body: Some(body),
         body_size: job.body_size,
         is_tracked: job.is_tracked,
+        values: job.values.clone(),
         postponed_for: postponed_for.into(),
         packing: packing.into(),
         wants_bounce_mail: job.wants_bounce_mail,
         from_domain: from_domain.map(ToString::to_string).unwrap_or_default(),
+        summary: Some(summary_to_wire(job)),
     };
     wire.encode_to_vec()
 }
@@ -130,12 +141,26 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
     };
     let body = match wire.body.ok_or(Field("body"))? {
         internal::job::Body::Inline(content) => Body::Inline(content),
-        internal::job::Body::Blob(blob) => Body::Blob(blob.name),
+        internal::job::Body::Shared(internal::SharedBody { name, jobs, position }) => {
+            Body::Shared(SharedBody { name, jobs, position })
+        }
     };
     let recipient: Address = wire.recipient.parse().map_err(|_| Field("recipient"))?;
+    let message_id = MessageId::from_bytes(exactly(&wire.message_id, "message_id")?);
+    let summary = wire.summary.unwrap_or_default();
+    let summary = MessageSummary {
+        subject: summary.subject,
+        from: summary.from.unwrap_or(wire.sender),
+        header_message_id: (summary.header_message_id)
+            .unwrap_or_else(|| message_id.in_header(&from_domain)),
+        size: summary.size.unwrap_or(wire.body_size),
+        api_key: summary.api_key,
+        original_recipient: summary.original_recipient,
+    };
     Ok(Job {
         id: JobId::from_bytes(exactly(&wire.id, "id")?),
-        message_id: MessageId::from_bytes(exactly(&wire.message_id, "message_id")?),
+        message_id,
+        summary: Arc::new(summary),
         tenant: wire.tenant.parse().map_err(|_| Field("tenant"))?,
         class: class_from_wire(wire.class).ok_or(Field("class"))?,
         pool: optional(&wire.pool, "pool")?,
@@ -163,8 +188,25 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         packing,
         body_size: wire.body_size,
         is_tracked: wire.is_tracked,
+        values: wire.values,
         postponed_for,
     })
+}
+
+/// Leaves out what follows from the other fields of the job, so that it stays small.
+fn summary_to_wire(job: &Job) -> internal::JobSummary {
+    let summary = &job.summary;
+    let unless = |text: &String, implied: String| (*text != implied).then(|| text.clone());
+    let sender = job.sender.as_ref().map(ToString::to_string).unwrap_or_default();
+    let own_id = job.message_id.in_header(&job.from_domain);
+    internal::JobSummary {
+        subject: summary.subject.clone(),
+        from: unless(&summary.from, sender),
+        header_message_id: unless(&summary.header_message_id, own_id),
+        api_key: summary.api_key.clone(),
+        original_recipient: summary.original_recipient.clone(),
+        size: Some(summary.size).filter(|size| *size != job.body_size),
+    }
 }
 
 fn optional<T: std::str::FromStr>(
@@ -228,15 +270,24 @@ mod tests {
             send_at: None,
             expires_at: Timestamp::from_second(1_700_100_000).unwrap(),
             labels: Labels { tags: [("a".into(), "b".into())].into(), ..Labels::default() },
+            summary: Arc::new(MessageSummary {
+                subject: "hi".into(),
+                from: "orders@shop.example".into(),
+                header_message_id: "<1@shop.example>".into(),
+                size: 7000,
+                api_key: "shop".into(),
+                original_recipient: "ann@Example.com".into(),
+            }),
             dsn: Dsn { ret: "HDRS".into(), ..Dsn::default() },
             require_tls: true,
             tls_optional: true,
             wants_bounce_mail: true,
             traceparent: String::new(),
-            checksum: Job::checksum_of(b"", &body),
+            checksum: Job::checksum_of(b"", &[], Job::hash_of_body(&body)),
             recipient_header: Bytes::new(),
             body_size: body.len() as u64,
             is_tracked: true,
+            values: vec![Bytes::new(), Bytes::from_static(b"Ann")],
             postponed_for: Some(Postponement::FirstPortion),
             body: Body::Inline(body),
             packing: Packing::Plain,
@@ -249,6 +300,23 @@ mod tests {
             let job = Job { packing, ..job() };
             assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
         }
+    }
+
+    #[test]
+    fn a_job_does_not_store_what_its_other_fields_say() {
+        let mut job = Job { sender: "orders@shop.example".parse().ok(), ..job() };
+        let own_id = job.message_id.in_header(&job.from_domain);
+        Arc::make_mut(&mut job.summary).header_message_id = own_id;
+        let stored = summary_to_wire(&job);
+        assert_eq!((stored.from, stored.header_message_id), (None, None));
+        assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
+    }
+
+    #[test]
+    fn a_job_keeps_its_position_among_those_that_share_its_body() {
+        let body = Body::Shared(SharedBody { name: "a name".into(), jobs: 1000, position: 7 });
+        let job = Job { body, ..job() };
+        assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
     }
 
     #[test]

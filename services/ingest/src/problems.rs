@@ -12,6 +12,8 @@ use tokio::time::Instant;
 /// Mail is refused from this storage usage on. A nats-server needs a restart after its disk was
 /// full, and accepted jobs still need space to be deferred.
 pub(crate) const MAX_STORAGE_USAGE: f64 = 0.8;
+/// Bulk mail is refused earlier, so that no campaign takes the last room from transactional mail.
+pub(crate) const MAX_USAGE_FOR_BULK: f64 = 0.75;
 const STORAGE_NEARLY_FULL: f64 = 0.7;
 /// The share from which a stream, or Redis, needs more room.
 const NEARLY_FULL: f64 = 0.8;
@@ -36,7 +38,11 @@ pub fn storage_problem(checked: &Result<ClusterStatus, SetupError>) -> Option<Pr
                 _ => return None,
             };
             let used = percent(status.fullness);
-            Some(kind.about("", format!("The storage of a nats-server is {used} full.")))
+            let problem = kind.about("", format!("The storage of a nats-server is {used} full."));
+            Some(match (MAX_USAGE_FOR_BULK..MAX_STORAGE_USAGE).contains(&status.fullness) {
+                true => problem.critical().effect("Bulk mail is refused, and at 80 % all mail."),
+                false => problem,
+            })
         }
         Err(error) if error.is_not_durable() => {
             Some(kinds::QUEUE_UNSAFE.about("", sentence(&format!("The {error}"))))
@@ -127,7 +133,7 @@ mod tests {
         let mut streams = Streams::default();
         let mut ids = |is_losing| {
             let usage = Usage {
-                streams: vec![full("EVENTS"), full("B-h0")],
+                streams: vec![full("EVENTS"), full("REPORTS")],
                 oldest_event: Duration::ZERO,
                 readers: vec![ReaderLag {
                     name: "webhooks".into(),
@@ -137,9 +143,9 @@ mod tests {
             };
             Vec::from_iter(streams.problems(&usage).iter().map(Problem::id))
         };
-        assert_eq!(ids(true), ["stream_fills//B-h0", "events_lost//webhooks"]);
+        assert_eq!(ids(true), ["stream_fills//REPORTS", "events_lost//webhooks"]);
         assert_eq!(ids(false).len(), 2);
         tokio::time::advance(LOSS_SHOWN).await;
-        assert_eq!(ids(false), ["stream_fills//B-h0"]);
+        assert_eq!(ids(false), ["stream_fills//REPORTS"]);
     }
 }

@@ -100,7 +100,7 @@ kinds! {
         "Raise max_file_store if the disk has more space, or see with `postrider top` which mail waits.");
     STORAGE_FILLS = warning("storage_fills", 30,
         "A nats-server has used 70 % of its `max_file_store`.",
-        "At 80 %, new mail is refused.",
+        "At 75 %, bulk mail is refused, and at 80 % all mail.",
         "Raise max_file_store if the disk has more space, or see with `postrider top` which mail waits.");
     DISK_FILLS = warning("disk_fills", 0,
         "A disk in `health.disks` has less than 10 % free, and less than 50 GiB. At a third of that, it is critical.",
@@ -108,8 +108,8 @@ kinds! {
         "Free space on the disk, or enlarge it. If the message log takes the space, lower `message_log.max_bytes`.");
     STREAM_FILLS = warning("stream_fills", 30,
         "A stream that refuses entries when it is full is 80 % full.",
-        "When it is full, it refuses new entries, such as mail or bounces.",
-        "Start the processes that read it, or raise `nats.ready_bytes` for mail and `nats.event_bytes` for the rest.");
+        "When it is full, it refuses new entries, such as incoming bounces.",
+        "Start the processes that read it, or raise `nats.event_bytes`.");
     REPLICAS_MISSING = warning("replicas_missing", 90,
         "Streams have fewer current replicas than `nats.replicas`.",
         "Mail can be lost if another nats-server fails.",
@@ -264,4 +264,12 @@ kinds! {
         "Send them with `postrider webhook replay NAME --since TIME`, before they expire.");
 
     // Kinds of other areas follow.
+    SUPPRESSION_LIST_LARGE = warning("suppression_list_large", 0,
+        "The suppression list takes over 40 % of the memory of ingest's container or machine.",
+        "Nothing is dropped. But every ingest and worker holds the list, and is killed if it runs out of memory.",
+        "Give ingest and the workers more memory: 27 bytes for each entry, and as much again for mail.");
+    SUPPRESSION_SHARE_NEAR = warning("suppression_share_near", 0,
+        "A tenant has used about 80 % of its share of the suppression list.",
+        "Once it is used up, the tenant's keys cannot add or import addresses. Bounces, complaints and unsubscribes are still added.",
+        "Add further addresses with the admin key, or remove some, which makes room after 30 days.");
 }

@@ -1,0 +1,4 @@
+//! The API of SendGrid.
+
+pub mod event;
+pub mod signature;
