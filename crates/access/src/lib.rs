@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use model::DirectoryRecord;
 use records::Directory;
-use runtime::ServiceHealth;
 
 /// The state that all calls on the API's port share.
 #[derive(Clone)]
@@ -25,8 +24,6 @@ pub struct Access {
     pub keys: Arc<keys::Keys>,
     /// The memory for open calls.
     pub memory: Arc<memory::Memory>,
-    /// Whether the port accepts mail.
-    pub health: ServiceHealth,
     /// Sends mail that Postrider itself has written.
     pub own_mail: own_mail::OwnMail,
 }

@@ -58,14 +58,8 @@ pub use event::{Event, EventKind, Hop, MessageSummary, is_connect_timeout};
 pub use job::id::{IdError, JobId, MessageId, WebhookId};
 pub use job::packing::{Packing, UnpackError};
 pub use job::turns::ClassTurns;
-<<<<<<< HEAD
 pub use job::{Body, Class, Dsn, Job, Labels, Postponement, SharedBody};
-||||||| 2af753c5
-pub use job::{Body, Class, Dsn, Job, Labels, Postponement};
-=======
-pub use job::{Body, Class, Dsn, Job, Labels, Postponement};
 pub use problem::{Problem, Severity};
->>>>>>> next
 pub use provider::{Path, Provider, Source};
 pub use sabotage::Sabotage;
 pub use suppression::{

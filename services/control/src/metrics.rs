@@ -12,6 +12,7 @@ pub(crate) use self::waiting::{WaitingGauges, WaitingSeries};
 
 /// Every metric of control.
 pub const METRICS: &[&Metric] = &[
+    &PROBLEMS,
     &WARM_UP_CAP,
     &WARM_UP_DELIVERED,
     &GUARD_PAUSES,
@@ -24,6 +25,15 @@ pub const METRICS: &[&Metric] = &[
     &SUPPRESSION_USAGE,
 ];
 
+/// The list of problems.
+pub const PROBLEMS: Metric = Metric {
+    name: "postrider.problems",
+    kind: Kind::Gauge,
+    unit: Unit::Things("problem"),
+    labels: &["kind", "severity"],
+    about: "The [current problems](problems.md) of the installation and of all tenants. Every ingest reports the same value.",
+    question: "Is anything wrong?",
+};
 /// The size of the suppression list.
 pub const SUPPRESSION_ENTRIES: Metric = Metric {
     name: "postrider.suppressions.entries",

@@ -75,6 +75,7 @@ pub(crate) struct Acceptor {
     /// Whether the last wait for space in the event buffer timed out.
     pub(crate) events_are_stuck: AtomicBool,
     pub(crate) history: History,
+    pub(crate) log: Option<message_log::MessageLog>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) readiness: Readiness,
     pub(crate) alignment: Alignment,
@@ -98,13 +99,9 @@ impl Acceptor {
         submission: &mut Submission,
     ) -> Result<SubmitResponse, Refusal> {
         self.readiness.check()?;
-<<<<<<< HEAD
+        origin.check(tenant)?;
         let is_dry_run = request.dry_run;
         let request = self.complete(tenant, request, &origin, key.as_ref()).await?;
-||||||| 2af753c5
-=======
-        origin.check(tenant)?;
->>>>>>> next
         let (mut draft, earlier) = self.check(tenant, request, &origin).await?;
         submission.set_checked(draft.class, draft.recipients.len());
         if earlier == EarlierCall::Accepted {
@@ -179,7 +176,7 @@ impl Acceptor {
         let mut request = match origin {
             Origin::Api => self.compute(tenant, request, read).await?,
             // An SMTP session has read the options already.
-            Origin::Smtp(_) | Origin::BounceMail => request,
+            Origin::Smtp(_) | Origin::BounceMail | Origin::OwnMail => request,
         };
         let key = key.filter(|_| request.class == i32::from(api::v1::Class::Unspecified));
         let record =
@@ -201,20 +198,6 @@ impl Acceptor {
     ) -> Result<(Draft, EarlierCall), Refusal> {
         let now = self.clock.now();
         let today = model::day_number(now);
-<<<<<<< HEAD
-||||||| 2af753c5
-        let request = match origin {
-            Origin::Api => self.compute(tenant, request, with_options).await?,
-            // An SMTP session has read the options already.
-            Origin::Smtp(_) | Origin::BounceMail => request,
-        };
-=======
-        let request = match origin {
-            Origin::Api => self.compute(tenant, request, with_options).await?,
-            // An SMTP session has read the options already.
-            Origin::Smtp(_) | Origin::BounceMail | Origin::OwnMail => request,
-        };
->>>>>>> next
         let request = separate_key(request, self.directory.removal(tenant));
         let (draft, repeated) = self.draft(tenant, request, now, today, origin).await?;
         let (Some(repeated), Some(key)) = (repeated, &draft.idempotency) else {
@@ -258,7 +241,8 @@ impl Acceptor {
         request: SubmitRequest,
         work: impl FnOnce(SubmitRequest) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        match request.encoded_len() >= LARGE_REQUEST || request.personalizations.len() > FEW_COPIES {
+        match request.encoded_len() >= LARGE_REQUEST || request.personalizations.len() > FEW_COPIES
+        {
             true => self.memory.compute(tenant, move || work(request)).await?,
             false => work(request),
         }

@@ -86,14 +86,6 @@ impl Signatures {
         Ok(found.map(|(key, record)| CoveringDomain { key, alias, record }))
     }
 
-<<<<<<< HEAD
-||||||| 2af753c5
-    /// The name that stands for `tenant` in tokens.
-    pub(crate) fn alias(&self, tenant: &Tenant) -> Tenant {
-        self.directory.alias(tenant)
-    }
-
-=======
     /// The closest proven domain of any tenant that covers mail that Postrider itself has written (ADR 79).
     fn find_for_own_mail(&self, content: &[u8]) -> Option<CoveringDomain> {
         let (author, records) =
@@ -108,12 +100,6 @@ impl Signatures {
         Some(CoveringDomain { key: key.clone(), alias, record: record.clone() })
     }
 
-    /// The name that stands for `tenant` in tokens.
-    pub(crate) fn alias(&self, tenant: &Tenant) -> Tenant {
-        self.directory.alias(tenant)
-    }
-
->>>>>>> next
     /// Starts signing the message, which is `head` followed by `content`. Bulk mail is signed with low
     /// priority (ADR 56). The error says why the message has to wait.
     pub(crate) async fn begin(

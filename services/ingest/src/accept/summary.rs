@@ -16,7 +16,8 @@ impl Acceptor {
             // The tenant's choice is unknown.
             Ok(_) | Err(_) => true,
         });
-        Arc::make_mut(&mut draft.summary).api_key = key.map(|key| key.to_string()).unwrap_or_default();
+        Arc::make_mut(&mut draft.summary).api_key =
+            key.map(|key| key.to_string()).unwrap_or_default();
         if hides_subject {
             draft.hide_subjects();
         }

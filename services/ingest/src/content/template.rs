@@ -9,7 +9,7 @@ use api::internal::blank_piece::Content;
 use api::internal::{Blank, BlankLink, BlankPiece};
 use bytes::Bytes;
 use prost::Message as _;
-use smtp::mime::{TextWithBlanks, TextPart, escape_html, rewrite_text, size_in_blank};
+use smtp::mime::{TextPart, TextWithBlanks, escape_html, rewrite_text, size_in_blank};
 use tracking::{Edit, MAX_URL_BYTES, PLACEHOLDER, Rewriter};
 
 use super::placeholders::Placeholders;
@@ -126,7 +126,12 @@ impl Cutter<'_> {
     }
 
     /// Divides a `place` of `part` into text and values.
-    fn pieces(&mut self, part: TextPart<'_>, found: &Found<'_>, place: Range<usize>) -> Vec<Content> {
+    fn pieces(
+        &mut self,
+        part: TextPart<'_>,
+        found: &Found<'_>,
+        place: Range<usize>,
+    ) -> Vec<Content> {
         let text = |place: Range<usize>| Content::Text(Bytes::copy_from_slice(&part.text[place]));
         let before = |at: usize| found.partition_point(|(found, _)| found.start < at);
         let (mut pieces, mut copied) = (Vec::new(), place.start);
@@ -162,7 +167,12 @@ impl Cutter<'_> {
         })
     }
 
-    fn push_blank(&mut self, pieces: Vec<Content>, link: Option<BlankLink>, out: &mut TextWithBlanks) {
+    fn push_blank(
+        &mut self,
+        pieces: Vec<Content>,
+        link: Option<BlankLink>,
+        out: &mut TextWithBlanks,
+    ) {
         let text_bytes = pieces.iter().map(|piece| match piece {
             Content::Text(text) => text.len(),
             Content::Value(_) | Content::EscapedValue(_) => 0,

@@ -1,11 +1,11 @@
 //! `postrider send`: submits one message.
 
+mod calls;
 mod recipients;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use api::v1::submit_request::Content;
@@ -13,18 +13,14 @@ use api::v1::{
     Attachment, Class, HeaderField, MessageParts, MessageTracking, SubmitRequest, SubmitResponse,
 };
 use clap::Args;
-use tonic::{Code, Status};
-use tonic_types::StatusExt as _;
+use tonic::Code;
 
+use self::calls::send_to_all;
 use self::recipients::{Recipients, placeholder};
 use crate::client::args::csv_file;
 use crate::client::args::time::{parse_time, time_or_duration};
 use crate::client::{ApiClient, ClassArg, CommonArgs, Output};
 use crate::print::{EXIT_LATER, EXIT_REFUSED, print, print_stderr, refused};
-
-/// How often, and how long each time, a call for a file waits for a quota or for room in the queue.
-const MAX_WAITS: usize = 20;
-const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// Flags of `send`.
 #[derive(Debug, Args)]
@@ -144,54 +140,6 @@ pub(crate) async fn run(args: &SendArgs) -> anyhow::Result<ExitCode> {
 
 fn read_recipients(file: &Path, message: &SubmitRequest) -> anyhow::Result<Recipients> {
     Recipients::read(csv_file::open(file)?, message).with_context(|| file.display().to_string())
-}
-
-/// Submits `message` to the `recipients` of a file, in as many calls as they need. Ends at the first call that fails.
-/// Returns the exit code.
-async fn send_to_all(
-    client: &ApiClient,
-    message: &SubmitRequest,
-    recipients: &Recipients,
-    output: Output,
-) -> Result<u8, Status> {
-    let mut exit_code = 0;
-    for (index, (line, personalizations)) in recipients.calls().enumerate() {
-        let mut request = SubmitRequest { personalizations, ..message.clone() };
-        if !request.idempotency_key.is_empty() {
-            request.idempotency_key += &format!("/{index}");
-        }
-        let answer = submit_when_possible(client, request).await;
-        if answer.is_err() && index > 0 && !message.dry_run {
-            let again = match message.idempotency_key.is_empty() {
-                true => "remove them before you try again",
-                false => "the same command does not send them again",
-            };
-            print_stderr(format!("the recipients before line {line} have been submitted; {again}"));
-        }
-        exit_code = exit_code.max(show(&answer?, output));
-    }
-    Ok(exit_code)
-}
-
-/// Submits, and waits while the server says that it has queued nothing and will have room soon.
-async fn submit_when_possible(
-    client: &ApiClient,
-    request: SubmitRequest,
-) -> Result<SubmitResponse, Status> {
-    let mut waits = 0;
-    loop {
-        let status = match client.submission().submit(request.clone()).await {
-            Ok(response) => return Ok(response.into_inner()),
-            Err(status) => status,
-        };
-        let delay = status.get_details_retry_info().and_then(|info| info.retry_delay);
-        let may_wait = status.code() == Code::ResourceExhausted && waits < MAX_WAITS;
-        let Some(delay) = delay.filter(|delay| may_wait && *delay <= MAX_WAIT) else {
-            return Err(status);
-        };
-        tokio::time::sleep(delay).await;
-        waits += 1;
-    }
 }
 
 fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {

@@ -133,7 +133,9 @@ fn next_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
 #[cfg(test)]
 mod tests {
     use api::v1::submit_request::Content;
-    use api::v1::{Attachment, HeaderField, MessageParts, Personalization, SubmitBatchRequest, SubmitRequest};
+    use api::v1::{
+        Attachment, HeaderField, MessageParts, Personalization, SubmitBatchRequest, SubmitRequest,
+    };
     use prost::Message as _;
 
     use super::*;

@@ -125,7 +125,8 @@ impl<'a> Filler<'a> {
     }
 
     fn values(&mut self, variables: &[Variable]) -> Vec<Bytes> {
-        let values = variables.iter().map(|variable| self.value(&variable.placeholder).unwrap_or_default());
+        let values =
+            variables.iter().map(|variable| self.value(&variable.placeholder).unwrap_or_default());
         let values: Vec<&str> = values.collect();
         let bytes: usize = values.iter().map(|value| value.len()).sum();
         if bytes > VALUES_LIMIT {

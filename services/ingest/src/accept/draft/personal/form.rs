@@ -49,7 +49,8 @@ impl Form {
         check_addressing(request, violations)?;
         let placeholders = placeholders(request, violations)?;
         let Some(Content::Parts(parts)) = &mut request.content else {
-            let problem = "need a message in parts; give from, subject, and text or html, and not raw";
+            let problem =
+                "need a message in parts; give from, subject, and text or html, and not raw";
             violations.add("personalizations", problem);
             return None;
         };
@@ -69,7 +70,8 @@ impl Form {
             false => Vec::new(),
         };
         let own_fields = personalizations.iter().flat_map(|one| &one.headers);
-        let marks_bulk = |it: &HeaderField| says_bulk(format!("{}:{}", it.name, it.value).as_bytes());
+        let marks_bulk =
+            |it: &HeaderField| says_bulk(format!("{}:{}", it.name, it.value).as_bytes());
         Some(Self {
             says_bulk: parts.headers.iter().chain(own_fields).any(marks_bulk),
             subject: subjects_differ.then(|| parts.subject.clone()),
@@ -164,7 +166,8 @@ fn check_places(
 ) -> Option<bool> {
     if let Some((_, found)) = placeholders.find(decoded(&parts.from).as_bytes()).next() {
         let found = quoted(found);
-        let problem = format!("has the placeholder {found}, but is the same for all recipients; remove it");
+        let problem =
+            format!("has the placeholder {found}, but is the same for all recipients; remove it");
         violations.add("parts.from", problem);
     }
     let bodies = [&parts.text, &parts.html].into_iter();
@@ -200,10 +203,13 @@ fn check_braces(
             continue;
         }
         if all.iter().any(|placeholder| placeholder == name) {
-            let problem = format!("have a value for \"{name}\"; write the whole text to replace: \"{word}\"");
+            let problem =
+                format!("have a value for \"{name}\"; write the whole text to replace: \"{word}\"");
             violations.add("personalizations", problem);
         }
-        warning.get_or_insert_with(|| format!("no recipient has a value for {word}; it is sent as it is"));
+        warning.get_or_insert_with(|| {
+            format!("no recipient has a value for {word}; it is sent as it is")
+        });
     }
     warning
 }

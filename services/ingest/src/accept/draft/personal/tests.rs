@@ -83,7 +83,11 @@ fn each_copy_has_only_its_own_values() {
     }))
     .unwrap();
     let (ann, bob) = (copy(&draft, ANN), copy(&draft, BOB));
-    assert!([&ann, &bob].iter().all(|copy| copy.split(|byte| *byte == b'\n').all(|line| line.len() < 80)));
+    assert!(
+        [&ann, &bob]
+            .iter()
+            .all(|copy| copy.split(|byte| *byte == b'\n').all(|line| line.len() < 80))
+    );
     let (read, to) = (parse(&ann), "To: \"Ann Lee\" <ann@b.example>\r\n");
     assert!(ann.starts_with(to.as_bytes()) && ann.is_ascii());
     assert_eq!(read.subject(), Some("Grüße, Zoë <&'> {{id}}"));
@@ -97,7 +101,10 @@ fn each_copy_has_only_its_own_values() {
 
     let job = job(&draft, ANN);
     assert_eq!(job.values.len(), 2);
-    assert_eq!(job.labels.tags, [("plan".into(), "pro".into()), ("user".into(), "17".into())].into());
+    assert_eq!(
+        job.labels.tags,
+        [("plan".into(), "pro".into()), ("user".into(), "17".into())].into()
+    );
     assert_eq!(job.summary.subject, "Grüße, Zoë <&'> {{id}}");
     assert_eq!(job.summary.size as usize, ann.len() - to.len());
     assert_eq!(draft.accepted(&job.recipient, job.id).labels, job.labels);
@@ -159,7 +166,8 @@ fn a_bad_value_refuses_only_its_recipient() {
             json!({ "subject": "Hi {{name}}", "text": format!("{{{{name}}}}{}", "{{note}}".repeat(10)),
                     "default_values": { "{{note}}": "" }, "personalizations": personalizations })
         };
-        let draft = check(message(json!([bad, { "to": ANN, "values": { "{{name}}": "Ann" } }]))).unwrap();
+        let draft =
+            check(message(json!([bad, { "to": ANN, "values": { "{{name}}": "Ann" } }]))).unwrap();
         let errors = errors(&draft);
         assert!(errors[0].contains(expected) && errors[1].is_empty(), "{expected}: {errors:?}");
         assert_eq!(draft.recipients, [ANN.parse().unwrap()]);
@@ -187,12 +195,24 @@ fn a_mistake_in_the_message_refuses_the_call() {
         ("from", json!("{{name}} <news@shop.example>"), "parts.from: has the placeholder"),
         ("text", json!("{{name}}".repeat(10_001)), "more than 10000 places"),
         ("headers", file, "cannot be filled in"),
-        ("headers", json!([{ "name": "Message-ID", "value": "<{{name}}@shop.example>" }]), "Message-ID of its own"),
+        (
+            "headers",
+            json!([{ "name": "Message-ID", "value": "<{{name}}@shop.example>" }]),
+            "Message-ID of its own",
+        ),
         ("personalizations", values(""), "is not a placeholder"),
         ("personalizations", values("name"), "write the whole text to replace: \"{{name}}\""),
-        ("personalizations", json!([{ "to": ANN, "values": { "{{name}}": "\0" } }]), "personalizations[0]: values: "),
+        (
+            "personalizations",
+            json!([{ "to": ANN, "values": { "{{name}}": "\0" } }]),
+            "personalizations[0]: values: ",
+        ),
         ("personalizations", json!([{ "to": "ann" }]), "personalizations[0].to: \"ann\""),
-        ("personalizations", json!(vec![json!({ "to": ANN }); 1001]), "personalizations: has 1001 entries"),
+        (
+            "personalizations",
+            json!(vec![json!({ "to": ANN }); 1001]),
+            "personalizations: has 1001 entries",
+        ),
     ] {
         let mut message = json!({ "text": "Hi {{name}}", "personalizations": values("{{name}}") });
         message[field] = value;
@@ -227,14 +247,18 @@ fn tracking_leaves_links_with_values_to_the_worker() {
     draft.set_template(template);
     let copy = copy(&draft, ANN);
     let html = parse(&copy).body_html(0).unwrap().into_owned();
-    assert!(html.starts_with("<a href='[https://a.example/7?x]'>7</a> <a href=https://t.example/t/0"), "{html}");
+    assert!(
+        html.starts_with("<a href='[https://a.example/7?x]'>7</a> <a href=https://t.example/t/0"),
+        "{html}"
+    );
     assert!(html.contains("<a href='7'>Unsubscribe") && job(&draft, ANN).is_tracked, "{html}");
 }
 
 #[test]
 fn an_idempotency_key_covers_the_values_in_any_order() {
     let id = |last: &str| {
-        let mut values: serde_json::Map<_, _> = (0..50).map(|it| (format!("%{it}%"), "x".into())).collect();
+        let mut values: serde_json::Map<_, _> =
+            (0..50).map(|it| (format!("%{it}%"), "x".into())).collect();
         values.insert("%last%".into(), last.into());
         let one = json!({ "to": ANN, "values": values, "tags": values });
         let message = json!({ "text": "Hi", "idempotency_key": "k", "default_values": values, "personalizations": [one] });
