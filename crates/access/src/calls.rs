@@ -87,6 +87,7 @@ pub static CALLS: &[Call] = &[
     call("Log/Statistics",                 Either(Read),     Never,    "GET /v1/statistics",                   "get_statistics"),
     call("Log/GetUsage",                   Either(Read),     Never,    "GET /v1/usage",                        "get_usage"),
 
+    call("Problems/ListProblems",          Either(Read),     Never,    "GET /v1/problems",                     "list_problems"),
     call("Operations/Top",                 Either(Read),     Never,    "GET /v1/queue",                        "get_queue"),
     call("Operations/ListSuspensions",     Either(Read),     Never,    "GET /v1/suspensions",                  "list_suspensions"),
     call("Operations/Suspend",             Either(Send),     Always,   "POST /v1/suspensions",                 "suspend"),
@@ -161,6 +162,7 @@ pub static CALLS: &[Call] = &[
     call("Identity/WhoAmI",                Anyone,           Never,    "GET /v1/identity",                     "get_identity"),
     call("Identity/LogIn",                 Anyone,           Always,   "POST /v1/identity/log-in",             "log_in"),
     call("Identity/LogOut",                Anyone,           Always,   "POST /v1/identity/log-out",            "log_out"),
+    call("Identity/GetAwsCredentials",     Anyone,           Always,   "POST /v1/identity/aws-credentials",    "get_aws_credentials"),
     call("Audit/ListEntries",              Either(Read),     Never,    "GET /v1/audit",                        "list_audit_entries"),
     call("Erasure/Erase",                  Either(Erase),    Always,   "POST /v1/erasures",                    "erase"),
 ];

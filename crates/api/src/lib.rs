@@ -20,6 +20,7 @@ pub mod json;
 mod limits;
 mod logged;
 mod order;
+mod problem;
 mod sending_domain;
 mod sources;
 mod suppression;
@@ -30,7 +31,7 @@ mod webhook;
 
 pub use blocklist::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS};
 pub use convert::{
-    bounce_class_to_wire, class_from_wire, class_to_wire, named_class, reply_to_wire,
+    bounce_class_to_wire, class_from_wire, class_to_wire, http_status, named_class, reply_to_wire,
     timestamp_from_wire, timestamp_to_wire,
 };
 pub use directory::{encode_record, read_record};
@@ -44,6 +45,7 @@ pub use job::{DecodeError, decode_job, encode_job};
 pub use limits::{encode_limits, limits_from_wire, limits_to_wire};
 pub use logged::{logged_event, take_details};
 pub use order::{encode_order, read_order, selection_to_wire};
+pub use problem::{problem_from_wire, problem_to_wire};
 pub use sending_domain::{
     algorithm_from_wire, algorithm_to_wire, encode_domain, encode_domain_event, state_to_wire,
 };

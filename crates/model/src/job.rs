@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::{
     Address, Domain, JobId, MessageId, MessageSummary, Packing, PoolName, RecipientKey, Tenant,
@@ -74,8 +74,19 @@ pub struct Dsn {
 pub enum Body {
     /// In the job itself.
     Inline(Bytes),
-    /// In the store of bodies, under this name.
-    Blob(String),
+    /// In the store of bodies, once for all jobs of the message.
+    Shared(SharedBody),
+}
+
+/// A job's reference to a body that is stored apart from it (ADR 74).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharedBody {
+    /// The body's name in the store.
+    pub name: String,
+    /// The number of jobs that need it.
+    pub jobs: u32,
+    /// Which of them this job is, from 0.
+    pub position: u32,
 }
 
 /// A reason to put a job back without an attempt, of which only the worker knows.
@@ -134,7 +145,7 @@ pub struct Job {
     pub wants_bounce_mail: bool,
     /// W3C trace context of the submission; may be empty.
     pub traceparent: String,
-    /// XXH3-128 over `recipient_header` and the body, in this order; big endian.
+    /// XXH3-128 over `recipient_header`, `values` and the hash of the body, in this order; big endian.
     pub checksum: [u8; 16],
     /// Header fields of this copy alone, which precede the body's own; CRLF lines, may be empty.
     pub recipient_header: Bytes,
@@ -146,6 +157,8 @@ pub struct Job {
     pub body_size: u64,
     /// Whether the body has placeholders for the recipient's tracking token. The checksum covers the placeholders.
     pub is_tracked: bool,
+    /// The recipient's values for the blanks in the body. Empty if it has none.
+    pub values: Vec<Bytes>,
     /// Why the job waits in the queue. A worker clears it when it pulls the job.
     pub postponed_for: Option<Postponement>,
 }
@@ -161,12 +174,26 @@ impl Job {
         self.attempt + 1
     }
 
-    /// The checksum of a copy, over its own header fields and the body. It detects damage by disks or programs, but
-    /// not an attacker who can write to the queue.
-    pub fn checksum_of(recipient_header: &[u8], body: &[u8]) -> [u8; 16] {
+    /// Whether its worker changes the stored body for this recipient.
+    pub fn has_own_copy(&self) -> bool {
+        self.is_tracked || !self.values.is_empty()
+    }
+
+    /// The part of the checksum that all jobs of a message share.
+    pub fn hash_of_body(body: &[u8]) -> u128 {
+        xxh3_128(body)
+    }
+
+    /// The checksum of a copy, over its own header fields and values, and the body. It detects damage by disks or
+    /// programs, but not an attacker who can write to the queue.
+    pub fn checksum_of(recipient_header: &[u8], values: &[Bytes], body_hash: u128) -> [u8; 16] {
         let mut hash = Xxh3::new();
         hash.update(recipient_header);
-        hash.update(body);
+        for value in values {
+            hash.update(&(value.len() as u64).to_be_bytes());
+            hash.update(value);
+        }
+        hash.update(&body_hash.to_be_bytes());
         hash.digest128().to_be_bytes()
     }
 }

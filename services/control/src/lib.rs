@@ -14,6 +14,7 @@ mod messages;
 pub mod metrics;
 mod operations;
 mod privacy;
+mod problems;
 mod reputation;
 mod service;
 mod sources;
@@ -23,5 +24,6 @@ mod tls;
 mod webhooks;
 
 pub use domains::{DomainDeps, Publishing};
+pub use follow::notices::{NoticeSettings, SecretUrl};
 pub use service::{Deps, start};
 pub use suppressions::SuppressionDeps;

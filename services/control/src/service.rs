@@ -14,6 +14,7 @@ use api::v1::dmarc_reports_server::DmarcReportsServer;
 use api::v1::limits_server::LimitsServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
+use api::v1::problems_server::ProblemsServer;
 use api::v1::reputation_server::ReputationServer;
 use api::v1::sources_server::SourcesServer;
 use api::v1::suppressions_server::SuppressionsServer;
@@ -25,20 +26,23 @@ use classify::Classifier;
 use message_log::MessageLog;
 use model::{Clock, DirectoryRecord};
 use queue::Queue;
-use records::{Directory, Erasures, Feed, Leader};
+use records::{Directory, Feed, Leader};
 use redis_state::History;
-use runtime::{ServiceHealth, Tasks};
+use runtime::Tasks;
 use telemetry::Metrics;
 use tonic::codec::CompressionEncoding;
 use tonic::service::Routes;
 
 use crate::admin::AdminService;
 use crate::domains::DomainDeps;
+use crate::follow::notices::{self, NoticeSettings};
 use crate::follow::{guard, timelines};
 use crate::limits::LimitsService;
 use crate::messages::MessagesService;
+use crate::messages::logged::Logged;
 use crate::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::privacy::follow_erasures;
+use crate::problems::{Checks, ProblemsService};
 use crate::reputation::blocklists::BlocklistService;
 use crate::reputation::dmarc::DmarcService;
 use crate::reputation::{GuardRecords, ReputationService};
@@ -71,6 +75,8 @@ pub struct Deps {
     pub webhook_addresses: routing::Dialable,
     /// Whether bulk mail gets a link for one-click unsubscribe.
     pub has_unsubscribe_page: bool,
+    /// Where the operator is told of problems.
+    pub notices: NoticeSettings,
     /// The longest that a message may be in the queue.
     pub longest_stay: Duration,
     /// The registry for its metrics.
@@ -84,7 +90,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let erasures;
     (erasures, deps.history) = follow_erasures(&deps.records, deps.history.clone()).await;
     let Deps { queue, records, history, clock, metrics, .. } = &deps;
-    let Access { directory, keys, memory, health } = access;
+    let Access { directory, keys, memory, .. } = access;
     let feed = Feed::new(queue, erasures.clone(), directory.clone());
     let leader = Leader::start(records, "control", clock, tasks).await;
     let domains = domains::start(
@@ -97,11 +103,18 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     );
     let tenants =
         Tenants { directory: directory.clone(), keys: Arc::clone(keys), clock: Arc::clone(clock) };
+    let logged = Logged {
+        log: deps.log.clone(),
+        history: history.clone(),
+        directory: directory.clone(),
+        erasures: erasures.clone(),
+    };
     let list = deps.suppressions.clone();
+    suppressions::watch(&list.known, records, metrics);
     let suppressions =
-        suppressions::start(list, queue, feed.clone(), history, Arc::clone(clock), memory, tasks)
+        suppressions::start(list, queue, feed.clone(), &logged, Arc::clone(clock), memory, tasks)
             .await?;
-    let operations = operations(&deps, tenants.clone(), health.clone(), tasks).await?;
+    let operations = operations(&deps, tenants.clone(), logged.clone(), tasks).await?;
     let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
     let webhooks = webhooks::start(queue, records, tenants.clone(), sealer, dialable).await;
     let remover = Remover {
@@ -115,6 +128,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let until = tasks.shutdown().clone();
     tasks.keep_draining("project timelines", timelines::run(feed.clone(), history.clone(), until));
     guard::start(records, directory, leader.clone(), deps.log.clone(), clock, tasks).await;
+    notices::start(deps.notices.clone(), records, access, &leader, clock, tasks).await;
     let warm_ups = records.follow().await;
     let warm_ups =
         WarmUpService::start(queue, warm_ups, directory.clone(), leader, clock, metrics, tasks);
@@ -127,12 +141,13 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     Ok(services
         .add_service(sources(&deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
+        .add_service(problems(&deps, &operations, blocklists.clone(), tasks).await)
         .add_service(BlocklistsServer::new(blocklists.clone()))
         .add_service(DmarcReportsServer::new(dmarc.clone()))
         .add_service(reputation(&deps, &operations, blocklists, dmarc))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(TlsServer::new(TlsService::new(records.follow().await, clock)))
-        .add_service(messages(memory, &deps, directory.clone(), feed, &erasures, tasks).await?)
+        .add_service(messages(memory, &deps, directory.clone(), feed, logged, tasks).await?)
         .add_service(TrackingServer::new(TrackingService {
             tenants: tenants.clone(),
             domains: Arc::clone(&domains),
@@ -148,7 +163,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
 async fn operations(
     deps: &Deps,
     tenants: Tenants,
-    health: ServiceHealth,
+    logged: Logged,
     tasks: &Tasks,
 ) -> anyhow::Result<OperationsService> {
     let classifier = Classifier::builtin().context("read the built-in classification rules")?;
@@ -159,22 +174,49 @@ async fn operations(
         longest_stay: deps.longest_stay,
         tasks: tasks.clone(),
     };
-    let (snapshots, taking) = Snapshots::follow(&deps.queue, &orders, &deps.metrics);
+    let problems = deps.records.problems();
+    let (snapshots, taking) =
+        Snapshots::follow(&deps.queue, &orders, &deps.metrics, problems.local_reporter());
     tasks.keep("count waiting mail", taking);
     Ok(OperationsService {
         snapshots,
-        health,
+        problems: problems.clone(),
         orders,
         jobs: Jobs {
             queue: deps.queue.clone(),
             publisher: deps.queue.publisher(),
             history: deps.history.clone(),
+            logged,
             clock: Arc::clone(&deps.clock),
             classifier,
             tenants,
             guard: GuardRecords::new(deps.records.follow().await, &deps.metrics),
         },
     })
+}
+
+/// Builds the service `Problems`, and starts the checks of shared state.
+async fn problems(
+    deps: &Deps,
+    operations: &OperationsService,
+    blocklists: BlocklistService,
+    tasks: &Tasks,
+) -> ProblemsServer<ProblemsService> {
+    let problems = deps.records.problems();
+    let checks = Checks {
+        problems: problems.clone(),
+        queue: deps.queue.clone(),
+        tenants: operations.jobs.tenants.clone(),
+        webhooks: deps.records.follow().await,
+        guard: operations.jobs.guard.clone(),
+        blocklists,
+        history: deps.history.clone(),
+        log: deps.log.clone(),
+        checker: checker(deps),
+        publishing: deps.domains.publishing.clone(),
+    };
+    checks.start(tasks);
+    ProblemsServer::new(ProblemsService::start(problems, &deps.queue, &deps.metrics, tasks))
 }
 
 fn sources(
@@ -199,6 +241,7 @@ fn checker(deps: &Deps) -> Checker {
         queue: deps.queue.clone(),
         dns: Arc::clone(&deps.domains.dns),
         spf_include: publishing.map(|names| names.spf_include.clone()),
+        problems: deps.records.problems().clone(),
     }
 }
 
@@ -226,16 +269,15 @@ async fn messages(
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
     feed: Feed,
-    erasures: &Erasures,
+    logged: Logged,
     tasks: &Tasks,
 ) -> anyhow::Result<MessagesServer<MessagesService>> {
     let canceller = deps.queue.canceller().await;
     let service = MessagesServer::new(MessagesService {
         history: deps.history.clone(),
-        log: deps.log.clone(),
+        logged,
         directory,
         feed,
-        erasures: erasures.clone(),
         canceller: canceller.context("open the cancellations")?,
         memory: Arc::clone(memory),
         clock: Arc::clone(&deps.clock),

@@ -32,9 +32,12 @@ use crate::job::send_locks::SendLocks;
 use crate::judge::Judge;
 use crate::limiter::Limiter;
 use crate::message::bodies::Bodies;
+use crate::message::body_cache::BodyCache;
+use crate::message::own_copy::Copier;
 use crate::message::signatures::Signatures;
 use crate::metrics::{self, Tally};
 use crate::policy::Policies;
+use crate::problems;
 use crate::pull::intake::Intake;
 use crate::pull::owned_lanes::OwnedLanes;
 use crate::session::outgoing::Hook;
@@ -42,7 +45,8 @@ use crate::session::refusal_warnings::RefusalWarnings;
 use crate::session::sender::Sender;
 use crate::session::standings::Standings;
 use crate::settle::failures::FailureRecorder;
-use crate::settle::{MAX_OVERFLOW_WRITES, REDIS_FLUSH_TIMEOUT, Settler};
+use crate::settle::troubles::Troubles;
+use crate::settle::{MAX_OVERFLOW_WRITES, QUEUE_FLUSH_TIMEOUT, REDIS_FLUSH_TIMEOUT, Settler};
 use crate::sites::Sites;
 use crate::sources::Sources;
 
@@ -64,6 +68,8 @@ pub struct Deps {
     pub sealer: Option<Arc<Sealer>>,
     /// The keys for return paths. None: the feedback service is not configured.
     pub return_path_keys: Option<Keys>,
+    /// The keys for tracked links that have a recipient's values. None: tracking is not configured.
+    pub link_keys: Option<tracking::LinkKeys>,
     /// Where readers of bulk mail unsubscribe: the page that feedback serves.
     pub unsubscribe_url: Option<String>,
     /// Your own code that runs for each job before it is sent.
@@ -96,6 +102,8 @@ impl Delivery {
         let Self { config, deps, connector } = self;
         let (queue, history) = (deps.queue.clone(), deps.history.clone());
         let (health, measured) = (deps.health.clone(), deps.metrics.clone());
+        let list = deps.records.problems().clone();
+        let dns = routing::Records::new(config.dns_servers.clone()).context("prepare DNS")?;
         let tasks = Tasks::new(shutdown.child());
         let (background, queue_state) =
             Background::start(&queue, &deps.records, tasks.shutdown()).await;
@@ -104,8 +112,10 @@ impl Delivery {
 
         let intake = assemble(&config, deps, connector, queue_state, &tasks).await?;
         let (sites, in_progress) = (intake.sites.clone(), intake.duplicates.clone());
+        let bodies = intake.settler.bodies.clone();
         tasks.keep_draining("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
         serve_inspection(&queue, &intake, members, &measured, &tasks);
+        tasks.keep("report problems", problems::report(Arc::clone(&intake), dns, list));
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
         observe(&queue, sites.clone(), health, measured, &tasks);
@@ -115,7 +125,9 @@ impl Delivery {
         tasks.shutdown().requested().await;
         tracing::info!(in_progress = in_progress.count(), "delivery draining");
         drain(sites, &tasks, config.drain_deadline).await;
-        background.finish().await;
+        // Bodies whose ends are not recorded stay until they expire.
+        let recording = tokio::time::timeout(QUEUE_FLUSH_TIMEOUT, bodies.record_ends());
+        let _ = tokio::join!(recording, background.finish());
         history.catch_up(REDIS_FLUSH_TIMEOUT).await;
         let failure = tasks.failure().or(background.tasks.failure());
         failure.map_or(Ok(()), Err)
@@ -179,19 +191,22 @@ async fn assemble(
         clock,
         sealer,
         return_path_keys,
+        link_keys,
         unsubscribe_url,
         hook,
         metrics,
         traces,
         ..
     } = deps;
-    let blobs = queue.blobs().await.context("open the stores of bodies")?;
+    let bodies = queue.bodies().await.context("open the store of bodies")?;
+    tasks.keep("record the ends of jobs with shared bodies", bodies.clone().keep_recording_ends());
+    tasks.keep("remove expired bodies", bodies.clone().keep_removing_expired());
     let judge = Arc::new(judge(config)?);
     let settler = Arc::new(Settler {
         publisher: queue.publisher(),
-        blobs: blobs.clone(),
+        bodies: bodies.clone(),
         events: queue_state.events,
-        failures: FailureRecorder::new(&queue, &blobs, &connector.options.hello),
+        failures: FailureRecorder::new(&queue, &bodies, &connector.options.hello),
         history: history.clone(),
         clock: Arc::clone(&clock),
         ack_wait: queue.ack_wait(),
@@ -199,9 +214,13 @@ async fn assemble(
         tally: Tally::new(&metrics, config.named_providers()),
         traces,
         traffic: Arc::default(),
+        troubles: Troubles::default(),
         shutdown: tasks.shutdown().clone(),
     });
-    let signatures = Signatures::new(queue_state.directory, sealer, tasks.clone());
+    let directory = queue_state.directory;
+    let copier =
+        Copier { token_keys: return_path_keys.clone(), link_keys, directory: directory.clone() };
+    let signatures = Signatures::new(directory, sealer, tasks.clone());
     signatures.check_secret();
     let duplicates = Duplicates::default();
     metrics::observe(&metrics, &throttle, &duplicates);
@@ -212,8 +231,9 @@ async fn assemble(
         throttle,
         limiter,
         screen: screen.clone(),
-        blobs,
+        body_cache: BodyCache::new(bodies),
         bodies: Bodies::new(config.window_bytes.0),
+        copier,
         hook,
         send_locks: SendLocks::new(history.clone(), queue.ack_wait()),
         poison: PoisonGuard::new(history.clone()),

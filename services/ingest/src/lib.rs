@@ -12,8 +12,10 @@
 //! The other modules:
 //!
 //! - `certificate`: the TLS certificate of all listeners.
+//! - `problems`: the problems of NATS and Redis, for the list of problems.
 //! - `audit`: records who has changed or exported what.
 //! - `bounce_mail`: notifies SMTP senders of messages that failed later.
+//! - `own_mail`: queues the mail that control has written, such as notices.
 //! - `service`: starts and stops everything, with [`config`] and [`metrics`].
 //!
 //! Invariant: a call succeeds only after the queue has acknowledged every job in the response.
@@ -27,9 +29,13 @@ mod content;
 mod grpc;
 mod http;
 pub mod metrics;
+mod own_mail;
+mod problems;
 mod service;
 mod smtp;
 
 pub use certificate::check_certificate;
 pub use http::openapi;
+pub use own_mail::OwnSender;
+pub use problems::storage_problem;
 pub use service::{Deps, Ingest};

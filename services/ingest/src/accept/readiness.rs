@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use access::refusal::{Reason, Refusal};
 use futures_util::future::join;
+use model::Class;
 use parking_lot::RwLock;
 use queue::{ClusterStatus, Publisher, Queue, SetupError};
+use records::problems::{self, kinds};
 use runtime::{ServiceHealth, Shutdown};
 use telemetry::Gauge;
 use tokio::time::Instant;
 use tonic_health::server::HealthReporter;
 
+use crate::problems::{MAX_STORAGE_USAGE, MAX_USAGE_FOR_BULK, storage_problem};
+
 /// How often the nats-servers are checked. A reconnect also triggers a check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Mail is refused from this storage usage on. A nats-server needs a restart after its disk was
-/// full, and accepted jobs still need space to be deferred.
-const MAX_STORAGE_USAGE: f64 = 0.8;
 
 /// The minimum delay before a scan for overdue schedules. It is longer than nats-server's own lag
 /// in firing them.
@@ -32,6 +33,8 @@ pub(crate) const STORAGE_FULL: &str = "the nats-server's file storage is full an
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Ready,
+    /// Only transactional mail is accepted.
+    FullForBulk,
     NotDurable,
     Disconnected,
     /// Streams are missing, and are being recreated.
@@ -44,7 +47,7 @@ impl State {
     /// The reason why mail is refused, for operators.
     fn problem(self) -> Option<&'static str> {
         match self {
-            Self::Ready => None,
+            Self::Ready | Self::FullForBulk => None,
             Self::NotDurable => Some(
                 "a nats-server does not sync to disk before it acknowledges; the log says which one and what to do",
             ),
@@ -71,7 +74,7 @@ impl Readiness {
     /// Returns a refusal unless the queue can store messages safely.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         let (reason, problem) = match self.get() {
-            State::Ready => return Ok(()),
+            State::Ready | State::FullForBulk => return Ok(()),
             State::NotDurable => (
                 Reason::QueueNotDurable,
                 "a nats-server does not sync to disk before it acknowledges, so a power cut could lose messages; \
@@ -89,10 +92,20 @@ impl Readiness {
             State::Unwritable => (
                 Reason::QueueNotWritable,
                 "the nats-server cannot write, its disk is full or broken, and nothing was queued; free space on it, \
-                 restart the nats-server, and try again",
+                 restart the nats-server (the unit postrider-nats), and try again",
             ),
         };
         Err(Refusal::new(reason, problem).retry(CHECK_INTERVAL))
+    }
+
+    /// Returns a refusal if the storage that is left is kept for another class.
+    pub(crate) fn check_room_for(&self, class: Class) -> Result<(), Refusal> {
+        if class == Class::Transactional || self.get() != State::FullForBulk {
+            return Ok(());
+        }
+        let problem = "the nats-server's file storage is too full for bulk mail, and nothing was queued; try again \
+                       later, or raise max_file_store in its jetstream block";
+        Err(Refusal::new(Reason::QueueFull, problem).retry(CHECK_INTERVAL))
     }
 
     /// Waits until the state is one of `states`.
@@ -119,6 +132,7 @@ impl Readiness {
                 State::Unwritable
             }
             Ok(condition) if condition.fullness >= MAX_STORAGE_USAGE => State::Full,
+            Ok(condition) if condition.fullness >= MAX_USAGE_FOR_BULK => State::FullForBulk,
             Ok(_) => State::Ready,
             Err(error) if error.is_not_durable() => {
                 if self.get() != State::NotDurable {
@@ -148,6 +162,7 @@ impl Readiness {
             State::Disconnected => tracing::warn!("no nats-server is connected, refusing mail"),
             // Logged with the missing streams.
             State::Incomplete => {}
+            State::FullForBulk => tracing::error!("queue storage nearly full, refusing bulk mail"),
             State::Full => tracing::error!("queue storage nearly full, refusing mail"),
             State::Unwritable => tracing::error!("no nats-server can write, refusing mail"),
         }
@@ -170,7 +185,7 @@ pub(crate) async fn watch(
             changed = connections.changed() => if changed.is_err() { break },
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
-        check_queue(&queue, &readiness, &reporter.storage_usage).await;
+        check_queue(&queue, &readiness, &reporter).await;
         reporter.report(readiness.get()).await;
     }
     reporter.report(State::Disconnected).await;
@@ -182,11 +197,17 @@ pub(crate) async fn watch(
 }
 
 /// Checks the nats-servers once, and recreates missing streams.
-async fn check_queue(queue: &Queue, readiness: &Readiness, storage_usage: &Gauge) {
+async fn check_queue(queue: &Queue, readiness: &Readiness, reporter: &Reporter) {
     if !queue.is_connected() {
+        reporter.problems.set_if_known(None);
         return readiness.disconnected();
     }
     let (checked, missing) = join(queue.check(), queue.missing()).await;
+    let is_silent = missing.is_err() && queue.is_connected();
+    let silent = || kinds::QUEUE_UNAVAILABLE.about("", "JetStream does not answer.");
+    let found = storage_problem(&checked).or_else(|| is_silent.then(silent));
+    let is_known = checked.is_ok() || found.is_some();
+    reporter.problems.set_if_known(is_known.then(|| Vec::from_iter(found)));
     match missing {
         Ok(missing) if missing.is_empty() => {}
         Ok(missing) => {
@@ -204,7 +225,7 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, storage_usage: &Gauge
         Err(error) => tracing::debug!(%error, "streams not listed"),
     }
     if let Ok(condition) = &checked {
-        storage_usage.set([([], condition.fullness)]);
+        reporter.storage_usage.set([([], condition.fullness)]);
     }
     readiness.update(&checked);
 }
@@ -217,9 +238,9 @@ pub(crate) async fn republish_overdue(publisher: Publisher, readiness: Readiness
         let (mut scans, mut pause) = (0, REPUBLISH_DELAY);
         while scans < 2 {
             // Also scan while the storage is nearly full: overdue schedules may be the cause.
-            readiness.wait_for(&[State::Ready, State::Full]).await;
+            readiness.wait_for(&[State::Ready, State::FullForBulk, State::Full]).await;
             tokio::time::sleep(pause).await;
-            let (is_ready, began) = (readiness.get() == State::Ready, Instant::now());
+            let (is_ready, began) = (readiness.get() != State::Full, Instant::now());
             match publisher.republish_overdue().await {
                 Ok(schedules) => {
                     scans = if is_ready { scans + 1 } else { 0 };
@@ -244,6 +265,8 @@ pub(crate) struct Reporter {
     pub(crate) operators: ServiceHealth,
     /// The metrics.
     pub(crate) storage_usage: Gauge,
+    /// The list of problems.
+    pub(crate) problems: problems::Reporter,
 }
 
 impl Reporter {
@@ -288,6 +311,20 @@ mod tests {
         };
         assert_eq!(refused_after(Ok(condition)), None);
         assert_eq!(refused_after(Err(unreachable())), None);
+    }
+
+    #[test]
+    fn the_last_room_is_kept_for_transactional_mail() {
+        let accepted_at = |fullness| {
+            let readiness = Readiness::ready();
+            readiness.update(&Ok(ClusterStatus { fullness, ..ClusterStatus::default() }));
+            Class::ALL
+                .map(|class| readiness.check().is_ok() && readiness.check_room_for(class).is_ok())
+        };
+        assert_eq!(
+            [0.74, 0.76, 0.81].map(accepted_at),
+            [[true, true], [true, false], [false, false]]
+        );
     }
 
     #[test]

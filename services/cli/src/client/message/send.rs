@@ -1,5 +1,9 @@
 //! `postrider send`: submits one message.
 
+mod calls;
+mod recipients;
+
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -11,6 +15,9 @@ use api::v1::{
 use clap::Args;
 use tonic::Code;
 
+use self::calls::send_to_all;
+use self::recipients::{Recipients, placeholder};
+use crate::client::args::csv_file;
 use crate::client::args::time::{parse_time, time_or_duration};
 use crate::client::{ApiClient, ClassArg, CommonArgs, Output};
 use crate::print::{EXIT_LATER, EXIT_REFUSED, print, print_stderr, refused};
@@ -23,8 +30,17 @@ pub struct SendArgs {
     from: Option<String>,
 
     /// Recipient. Repeat it for more. Recipients do not see each other. Default with --raw: its To, Cc and Bcc.
-    #[arg(long, required_unless_present = "raw", value_name = "ADDRESS")]
+    #[arg(long, required_unless_present_any = ["raw", "recipients"], value_name = "ADDRESS")]
     to: Vec<String>,
+
+    /// CSV file with a line for each recipient; "-" is standard input. The column "email" has the addresses. In the
+    /// message, {{name}} stands for the recipient's value in the column "name".
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["to", "raw"])]
+    recipients: Option<PathBuf>,
+
+    /// Column of --recipients whose values are HTML. Other values are escaped in --html. Repeat it for more columns.
+    #[arg(long, value_name = "COLUMN", conflicts_with_all = ["to", "raw"])]
+    unescaped: Vec<String>,
 
     /// Subject.
     #[arg(long, default_value = "", conflicts_with = "raw")]
@@ -107,15 +123,23 @@ pub struct SendArgs {
 /// Submits, and prints the ids. Exit codes: 0 accepted, 2 refused, 75 not accepted now.
 pub(crate) async fn run(args: &SendArgs) -> anyhow::Result<ExitCode> {
     let request = request(args).map_err(refused)?;
-    let call = async |client: &ApiClient| client.submission().submit(request).await;
-    let show = |response: tonic::Response<SubmitResponse>, output| {
-        let exit_code = show(response.get_ref(), output);
+    let recipients = args.recipients.as_deref().map(|file| read_recipients(file, &request));
+    let (recipients, output) = (recipients.transpose().map_err(refused)?, args.common.output);
+    let send = async |client: &ApiClient| {
+        let exit_code = match &recipients {
+            Some(recipients) => send_to_all(client, &request, recipients, output).await?,
+            None => show(client.submission().submit(request).await?.get_ref(), output),
+        };
         if args.dry_run {
             print_stderr("This was a dry run: nothing is sent.");
         }
-        Ok(exit_code)
+        Ok(ExitCode::from(exit_code))
     };
-    args.common.run(call, show).await
+    args.common.server.run(send).await
+}
+
+fn read_recipients(file: &Path, message: &SubmitRequest) -> anyhow::Result<Recipients> {
+    Recipients::read(csv_file::open(file)?, message).with_context(|| file.display().to_string())
 }
 
 fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
@@ -147,6 +171,9 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         require_tls: args.require_tls,
         dry_run: args.dry_run,
         tracking: args.track,
+        personalizations: Vec::new(),
+        default_values: BTreeMap::new(),
+        unescaped_placeholders: args.unescaped.iter().map(|column| placeholder(column)).collect(),
     })
 }
 
@@ -215,7 +242,7 @@ fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Prints the ids. A failure to print does not change the exit code, or a retry would send the message twice.
-fn show(response: &SubmitResponse, output: Output) -> ExitCode {
+fn show(response: &SubmitResponse, output: Output) -> u8 {
     if let Err(error) = output.message(response, |response| print(to_text(response))) {
         print_stderr(format!("accepted {}, but: {error:#}", response.message_id));
     }
@@ -226,16 +253,16 @@ fn show(response: &SubmitResponse, output: Output) -> ExitCode {
 const FINAL: [i32; 2] = [Code::InvalidArgument as i32, Code::FailedPrecondition as i32];
 
 /// Whether all were accepted; if not, whether to try again or to change something first.
-fn exit_code(response: &SubmitResponse) -> ExitCode {
+fn exit_code(response: &SubmitResponse) -> u8 {
     let recipients = response.recipients.iter();
     let codes: Vec<i32> =
         recipients.filter_map(|recipient| Some(recipient.error.as_ref()?.code)).collect();
     if codes.is_empty() {
-        ExitCode::SUCCESS
+        0
     } else if codes.iter().all(|code| FINAL.contains(code)) {
-        ExitCode::from(EXIT_REFUSED)
+        EXIT_REFUSED
     } else {
-        ExitCode::from(EXIT_LATER)
+        EXIT_LATER
     }
 }
 

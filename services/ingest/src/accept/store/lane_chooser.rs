@@ -131,7 +131,7 @@ impl LaneChooser {
     }
 
     /// The overflow lane for `job`.
-    pub(crate) fn overflow(&self, job: &Job) -> &Lane {
+    fn overflow(&self, job: &Job) -> &Lane {
         self.lanes.overflow(&job.tenant)
     }
 }
@@ -173,6 +173,7 @@ mod tests {
             recipient_header: Bytes::new(),
             body_size: 0,
             is_tracked: false,
+            values: Vec::new(),
             postponed_for: None,
             summary: std::sync::Arc::default(),
             packing: Packing::Plain,
