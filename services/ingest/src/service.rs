@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::Access;
-use access::keys::Keys;
+use access::keys::{AwsKeys, Keys};
 use access::memory::Memory;
+use access::own_mail::{Letters, OwnMail};
 use anyhow::Context as _;
 use axum::Router;
 use model::Clock;
@@ -27,6 +28,8 @@ use crate::certificate::Certificate;
 use crate::config::Config;
 use crate::grpc::admission::Admission;
 use crate::grpc::connections;
+use crate::http::{self, Signatures};
+use crate::own_mail::{self, OwnSender};
 use crate::smtp::SmtpListeners;
 
 /// How long shutdown waits for pending writes to Redis.
@@ -40,12 +43,16 @@ pub struct Deps {
     pub records: records::Records,
     /// The timelines.
     pub history: History,
-    /// Whether there is a message log, which can keep the content of messages.
-    pub has_log: bool,
+    /// The message log, if there is a database.
+    pub log: Option<message_log::MessageLog>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// The address of tracked links and the keys that sign them, if the installation has one.
     pub links: Option<(tracking::BaseUrl, tracking::LinkKeys)>,
+    /// The keys from which the AWS credentials of API keys derive, if the installation has a secret.
+    pub aws_keys: Option<AwsKeys>,
+    /// The From address of Postrider's own mail.
+    pub own_sender: OwnSender,
     /// The suppression list.
     pub suppressions: Suppressions,
     /// Reports whether the service accepts messages.
@@ -63,6 +70,7 @@ pub struct Ingest {
     listener: TcpListener,
     certificate: Option<Arc<Certificate>>,
     smtp: SmtpListeners,
+    own_mail: (OwnMail, Letters),
 }
 
 impl Ingest {
@@ -73,7 +81,7 @@ impl Ingest {
         let listener = TcpListener::bind(config.listen).await;
         let listener =
             listener.with_context(|| format!("listen on ingest.listen {}", config.listen))?;
-        Ok(Self { config, deps, listener, certificate, smtp })
+        Ok(Self { config, deps, listener, certificate, smtp, own_mail: OwnMail::channel() })
     }
 
     /// The address of the API.
@@ -91,25 +99,28 @@ impl Ingest {
         let Self { config, deps, .. } = self;
         let directory = deps.records.follow().await;
         let (history, clock) = (deps.history.clone(), Arc::clone(&deps.clock));
-        let keys = Arc::new(Keys::new(config.keys(), directory.clone(), history, clock));
+        let aws = deps.aws_keys.clone();
+        let keys = Arc::new(Keys::new(config.keys(), aws, directory.clone(), history, clock));
         let flush_uses = Arc::clone(&keys).flush_uses(tasks.shutdown().clone());
         tasks.keep_draining("keep uses of API keys", flush_uses);
         Access {
             directory,
             keys,
             memory: Arc::new(Memory::new(config.memory)),
-            health: deps.health.clone(),
+            own_mail: self.own_mail.0.clone(),
         }
     }
 
     /// Serves mail, and the other calls of the API in `routes`, until the shutdown of `tasks`. Then finishes the open
     /// calls, and waits for `tasks`.
     pub async fn run(self, access: Access, routes: Routes, tasks: Tasks) -> anyhow::Result<()> {
-        let Self { config, deps, listener, certificate, smtp } = self;
+        let Self { config, deps, listener, certificate, smtp, own_mail: (_, letters) } = self;
         let drain_deadline = config.drain_deadline;
         let Services { routes, agent } =
             start_services(config.clone(), &access, routes, &deps, &tasks).await?;
         let Access { keys, memory, .. } = access;
+        tasks
+            .keep("queue own mail", own_mail::run(letters, deps.own_sender.clone(), agent.clone()));
         tasks.keep("keep time", deps.queue.keep_time());
         let tls = certificate.as_ref().map(|one| one.server(&["h2", "http/1.1"]));
         if let Some(certificate) = certificate {
@@ -162,7 +173,13 @@ async fn start_services(
         .add_service(submission(agent.clone(), largest_call, tasks));
     let trail = Trail::start(&deps.queue, Arc::clone(keys), Arc::clone(&deps.clock), tasks);
     let routes = audit::admit_and_record(routes.prepare().into_axum_router(), admission, &trail);
-    Ok(Services { routes: crate::http::beside(routes), agent })
+    let signatures = Signatures {
+        keys: Arc::clone(keys),
+        memory: Arc::clone(memory),
+        clock: Arc::clone(&deps.clock),
+        max_bytes: largest_call,
+    };
+    Ok(Services { routes: http::beside(routes, signatures), agent })
 }
 
 /// gRPC reflection, for clients that have no `.proto` files.

@@ -3,7 +3,10 @@
 use std::process::ExitCode;
 
 use api::json::to_json;
-use api::v1::{ApiKey, CreateKeyRequest, CreateKeyResponse, RevokeKeyRequest};
+use api::v1::{
+    ApiKey, AwsCredentials, CreateKeyRequest, CreateKeyResponse, GetAwsCredentialsRequest,
+    RevokeKeyRequest,
+};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use model::Scope;
@@ -28,6 +31,8 @@ enum KeyCommand {
     List(OwnerArgs),
     /// Revoke an API key. Calls and sessions that use it end within 5 seconds.
     Revoke(RevokeArgs),
+    /// Print the AWS credentials that stand for your API key, for a client of SES.
+    Aws(CommonArgs),
 }
 
 #[derive(Debug, Args)]
@@ -47,6 +52,10 @@ struct CreateArgs {
     /// When the key expires: a date, or a duration such as 90d. Default: never.
     #[arg(long, value_name = "TIME", value_parser = time_or_duration)]
     expires: Option<Timestamp>,
+
+    /// The class of the key's messages that name none. Default: their header fields decide.
+    #[arg(long, value_enum, value_name = "CLASS")]
+    default_class: Option<crate::client::ClassArg>,
 
     #[command(flatten)]
     owner: OwnerArgs,
@@ -83,6 +92,12 @@ pub(crate) async fn run(args: &KeyArgs) -> anyhow::Result<ExitCode> {
             common.run(call, |keys, output| output.list(&keys, table)).await
         }
         KeyCommand::Revoke(args) => revoke(args).await,
+        KeyCommand::Aws(common) => {
+            let request = GetAwsCredentialsRequest {};
+            let call =
+                async |client: &ApiClient| client.identity().get_aws_credentials(request).await;
+            common.ask(call, show_aws).await
+        }
     }
 }
 
@@ -95,6 +110,7 @@ async fn create(args: &CreateArgs) -> anyhow::Result<ExitCode> {
         networks: args.networks.clone(),
         expires_at: args.expires.map(api::timestamp_to_wire),
         sha256: String::new(),
+        default_class: args.default_class.map_or(0, |class| api::v1::Class::from(class).into()),
     };
     let call = async |client: &ApiClient| client.admin().create_key(request).await;
     args.owner.common.run(call, |created, output| show_new(created.into_inner(), output)).await
@@ -118,6 +134,12 @@ fn show_new(created: CreateKeyResponse, output: Output) -> anyhow::Result<()> {
             print(key)
         }
     }
+}
+
+/// Prints the credentials as the variables that all AWS clients read.
+fn show_aws(credentials: &AwsCredentials) -> anyhow::Result<()> {
+    print(format!("AWS_ACCESS_KEY_ID={}", credentials.access_key_id))?;
+    print(format!("AWS_SECRET_ACCESS_KEY={}", credentials.secret_access_key))
 }
 
 async fn revoke(args: &RevokeArgs) -> anyhow::Result<ExitCode> {
@@ -146,6 +168,9 @@ fn table(keys: &[ApiKey]) -> Table {
             networks,
         ];
         table.row(cells.map(Cell::new));
+        if let Some(class) = api::named_class(key.default_class) {
+            table.note(Column::Text("DEFAULT CLASS"), &format!("its mail is {class} by default"));
+        }
     }
     table
 }

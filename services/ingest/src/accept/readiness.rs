@@ -10,20 +10,17 @@ use futures_util::future::join;
 use model::Class;
 use parking_lot::RwLock;
 use queue::{ClusterStatus, Publisher, Queue, SetupError};
+use records::problems::{self, kinds};
 use runtime::{ServiceHealth, Shutdown};
 use telemetry::Gauge;
 use tokio::time::Instant;
 use tonic_health::server::HealthReporter;
 
 use self::growth::Growth;
+use crate::problems::{MAX_STORAGE_USAGE, MAX_USAGE_FOR_BULK, storage_problem};
 
 /// How often the nats-servers are checked. A reconnect also triggers a check, and so does much new mail.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Mail is refused from this storage usage on. A nats-server needs a restart after its disk was
-/// full, and accepted jobs still need space to be deferred.
-const MAX_STORAGE_USAGE: f64 = 0.8;
-/// Bulk mail is refused earlier, so that no campaign takes the last room from transactional mail.
-const MAX_USAGE_FOR_BULK: f64 = 0.75;
 
 /// The minimum delay before a scan for overdue schedules. It is longer than nats-server's own lag
 /// in firing them.
@@ -69,12 +66,15 @@ impl State {
 
 /// Read by every call, written by [`watch`]; cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Readiness(Arc<RwLock<State>>, Arc<Growth>);
+pub(crate) struct Readiness {
+    state: Arc<RwLock<State>>,
+    growth: Arc<Growth>,
+}
 
 impl Readiness {
     /// Ready: the queue was checked when the process started.
     pub(crate) fn ready() -> Self {
-        Self(Arc::new(RwLock::new(State::Ready)), Arc::default())
+        Self { state: Arc::new(RwLock::new(State::Ready)), growth: Arc::default() }
     }
 
     /// Returns a refusal unless the queue can store messages safely.
@@ -98,7 +98,7 @@ impl Readiness {
             State::Unwritable => (
                 Reason::QueueNotWritable,
                 "the nats-server cannot write, its disk is full or broken, and nothing was queued; free space on it, \
-                 restart the nats-server, and try again",
+                 restart the nats-server (the unit postrider-nats), and try again",
             ),
         };
         Err(Refusal::new(reason, problem).retry(CHECK_INTERVAL))
@@ -116,7 +116,7 @@ impl Readiness {
 
     /// Notes that this many `bytes` are being stored.
     pub(crate) fn count(&self, bytes: usize) {
-        self.1.add(bytes as u64);
+        self.growth.add(bytes as u64);
     }
 
     /// Waits until the state is one of `states`.
@@ -127,7 +127,7 @@ impl Readiness {
     }
 
     fn get(&self) -> State {
-        *self.0.read()
+        *self.state.read()
     }
 
     /// Records that the connection to NATS is lost.
@@ -161,7 +161,7 @@ impl Readiness {
     }
 
     fn set(&self, state: State) {
-        let mut current = self.0.write();
+        let mut current = self.state.write();
         let before = std::mem::replace(&mut *current, state);
         if before == state {
             return;
@@ -195,9 +195,9 @@ pub(crate) async fn watch(
             () = shutdown.requested() => break,
             changed = connections.changed() => if changed.is_err() { break },
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
-            () = readiness.1.needs_check() => {}
+            () = readiness.growth.needs_check() => {}
         }
-        check_queue(&queue, &readiness, &reporter.storage_usage).await;
+        check_queue(&queue, &readiness, &reporter).await;
         reporter.report(readiness.get()).await;
     }
     reporter.report(State::Disconnected).await;
@@ -209,11 +209,17 @@ pub(crate) async fn watch(
 }
 
 /// Checks the nats-servers once, and recreates missing streams.
-async fn check_queue(queue: &Queue, readiness: &Readiness, storage_usage: &Gauge) {
+async fn check_queue(queue: &Queue, readiness: &Readiness, reporter: &Reporter) {
     if !queue.is_connected() {
+        reporter.problems.set_if_known(None);
         return readiness.disconnected();
     }
     let (checked, missing) = join(queue.check(), queue.missing()).await;
+    let is_silent = missing.is_err() && queue.is_connected();
+    let silent = || kinds::QUEUE_UNAVAILABLE.about("", "JetStream does not answer.");
+    let found = storage_problem(&checked).or_else(|| is_silent.then(silent));
+    let is_known = checked.is_ok() || found.is_some();
+    reporter.problems.set_if_known(is_known.then(|| Vec::from_iter(found)));
     match missing {
         Ok(missing) if missing.is_empty() => {}
         Ok(missing) => {
@@ -231,8 +237,8 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, storage_usage: &Gauge
         Err(error) => tracing::debug!(%error, "streams not listed"),
     }
     if let Ok(condition) = &checked {
-        storage_usage.set([([], condition.fullness)]);
-        readiness.1.set_storage(condition.smallest_storage);
+        reporter.storage_usage.set([([], condition.fullness)]);
+        readiness.growth.set_storage(condition.smallest_storage);
     }
     readiness.update(&checked);
 }
@@ -272,6 +278,8 @@ pub(crate) struct Reporter {
     pub(crate) operators: ServiceHealth,
     /// The metrics.
     pub(crate) storage_usage: Gauge,
+    /// The list of problems.
+    pub(crate) problems: problems::Reporter,
 }
 
 impl Reporter {

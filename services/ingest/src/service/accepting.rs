@@ -43,7 +43,7 @@ pub(super) async fn agent(
     let (backlogs, ask_backlogs) = deps.queue.backlogs();
     tasks.keep("follow the queue", ask_backlogs);
     let bodies = deps.queue.bodies().await.context("open the store of bodies")?;
-    let contents = match deps.has_log {
+    let contents = match deps.log.is_some() {
         true => Some(deps.queue.open_contents().await?),
         false => None,
     };
@@ -61,6 +61,7 @@ pub(super) async fn agent(
         contents,
         events_are_stuck: AtomicBool::new(false),
         history: deps.history.clone(),
+        log: deps.log.clone(),
         clock: Arc::clone(&deps.clock),
         readiness,
         alignment,
@@ -117,7 +118,9 @@ pub(super) fn readiness(
 ) -> Readiness {
     let readiness = Readiness::ready();
     let (metrics, history) = (deps.metrics.clone(), deps.history.clone());
-    let measuring = measure_capacity(metrics, deps.queue.clone(), history, directory);
+    let problems = deps.records.problems();
+    let measuring =
+        measure_capacity(metrics, deps.queue.clone(), history, directory, problems.clone());
     tasks.keep("measure capacity", measuring);
     let watch = readiness::watch(
         deps.queue.clone(),
@@ -126,6 +129,7 @@ pub(super) fn readiness(
             callers: reporter,
             operators: deps.health.clone(),
             storage_usage: deps.metrics.gauge(&QUEUE_USAGE),
+            problems: problems.reporter(),
         },
         tasks.shutdown().clone(),
     );

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use api::v1::submit_request::Content;
-use api::v1::{Class, MessageParts, SubmitRequest};
+use api::v1::{Class, MessageParts, Personalization, SubmitRequest};
 use futures_util::future::join_all;
 use mailsim::config::{RawDownWindow, RawMx, RawProvider};
 use mailsim::ledger::{Entry, Outcome};
@@ -31,6 +31,9 @@ const P99_SECONDS: f64 = 2.0;
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// The prefix of the other tenant's recipients.
 const PROBE: &str = "probe";
+/// The placeholders in the newsletter.
+const NAME: &str = "{{name}}";
+const CODE: &str = "{{code}}";
 
 #[tokio::test]
 async fn a_campaign_leaves_a_small_queue() -> anyhow::Result<()> {
@@ -109,15 +112,21 @@ fn recipient(number: usize) -> String {
 }
 
 fn call(to: &[String], html: &str, due: Timestamp) -> SubmitRequest {
+    let personalization = |to: &String| {
+        let name = to.split('@').next().unwrap_or_default();
+        let values = [(NAME, name.to_owned()), (CODE, name.replace("reader", "SPRING-"))];
+        let values = values.into_iter().map(|(placeholder, value)| (placeholder.to_owned(), value));
+        Personalization { to: to.clone(), values: values.collect(), ..Personalization::default() }
+    };
     SubmitRequest {
         class: Class::Bulk.into(),
         campaign: "spring".into(),
         send_at: Some(api::timestamp_to_wire(due)),
-        recipients: to.to_vec(),
+        personalizations: to.iter().map(personalization).collect(),
         content: Some(Content::Parts(MessageParts {
             from: "Acme Shop <news@acme.example>".into(),
             subject: "Spring".into(),
-            html: html.to_owned(),
+            html: format!("<p>Dear {NAME}, your code is {CODE}.</p>{html}"),
             ..MessageParts::default()
         })),
         ..SubmitRequest::default()

@@ -1,0 +1,59 @@
+//! The copies of a draft: all alike, or each from its recipient's personalization.
+
+use std::sync::Arc;
+
+use access::refusal::Refusal;
+use access::refusal::violations::Violations;
+use bytes::Bytes;
+use model::Address;
+
+use super::Draft;
+use super::personal::{Form, OwnCopy, Personal};
+use crate::config::Config;
+use crate::content::template::Template;
+
+impl Draft {
+    /// Checks each recipient's copy, and replaces the content by the template that they share.
+    pub(super) fn personalized(mut self, mut form: Form, config: &Config) -> Result<Self, Refusal> {
+        let mut violations = Violations::default();
+        self.warnings.extend(form.warning.take());
+        let mut personal = Personal::new(form, self.content, &mut violations);
+        let (recipients, labels) = (&mut self.recipients, &self.labels);
+        let add = |index, address: &Address| personal.add(index, address, labels, config);
+        self.requested.retain(recipients, add, &mut violations);
+        self.content = personal.template.bytes.clone();
+        self.personal = Some(personal);
+        violations.finish(Some(self))
+    }
+
+    /// The content to keep: without tracked links if this is called before they are added, and without anybody's values.
+    pub(crate) fn submitted(&self) -> Bytes {
+        self.personal.as_ref().map_or(&self.content, Personal::submitted).clone()
+    }
+
+    /// The size of the largest copy, without the fields that Postrider adds to each.
+    pub(crate) fn largest_size(&self) -> usize {
+        let largest = |personal: &Personal| personal.template.size + personal.most_added_bytes();
+        self.personal.as_ref().map_or(self.content.len(), largest)
+    }
+
+    /// Keeps subjects out of the events.
+    pub(crate) fn hide_subjects(&mut self) {
+        Arc::make_mut(&mut self.summary).subject.clear();
+        self.personal.iter_mut().for_each(Personal::hide_subjects);
+    }
+
+    /// Replaces the template of a personalized message by one with tracked links.
+    pub(crate) fn set_template(&mut self, template: Template) {
+        if let Some(personal) = &mut self.personal {
+            (self.content, self.is_tracked) = (template.bytes.clone(), template.is_tracked);
+            personal.template = template;
+        }
+    }
+
+    /// The header fields, labels and values of one recipient.
+    pub(super) fn own_copy(&self, recipient: &Address) -> OwnCopy {
+        let personal = self.personal.as_ref().and_then(|it| it.copy(recipient, &self.labels));
+        personal.unwrap_or_else(|| OwnCopy { labels: self.labels.clone(), ..OwnCopy::default() })
+    }
+}

@@ -1,0 +1,102 @@
+//! Serves a request to another vendor's API as the gRPC call that its dialect names (ADR 81).
+//!
+//! Invariant: every answer has the vendor's shape, also if admission refuses the call.
+
+use std::sync::Arc;
+
+use access::refusal::violations::status;
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::header;
+use axum::http::request::Parts;
+use axum::response::Response;
+use bytes::Bytes;
+use dialects::{Answer, Batch, Call, Dialect, Error};
+use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
+
+use super::answer::Answers;
+use super::request::address_to;
+use super::{Signatures, call};
+use crate::grpc::admission::{Framing, JsonBody};
+use crate::grpc::connections::Peer;
+use crate::grpc::submission::CheckFirst;
+
+pub(super) async fn serve(
+    dialect: Dialect,
+    grpc: Router,
+    signatures: &Signatures,
+    request: Request,
+) -> Response {
+    let uri = request.uri().clone();
+    let answered = answer(dialect, grpc, signatures, request).await;
+    answered.unwrap_or_else(|error| dialect.refuse(&uri, &error).map(Body::from))
+}
+
+/// Makes the call. For a list, goes on until a page has something to show.
+async fn answer(
+    dialect: Dialect,
+    grpc: Router,
+    signatures: &Signatures,
+    request: Request,
+) -> Result<Response, Error> {
+    let (mut head, mut body) = request.into_parts();
+    let peer = head.extensions.get::<Arc<Peer>>().cloned();
+    loop {
+        let translated = to_grpc(dialect, signatures, head.clone(), body).await;
+        if let (Err(_), Some(peer)) = (&translated, &peer) {
+            // Admission has not seen this request, so it has not charged the connection for it.
+            peer.was_refused();
+        }
+        let (translation, request) = translated?;
+        let mut answers = Answers::of(call(grpc.clone(), request).await).map_err(refused)?;
+        match translation.answer(answers.merged().await.map_err(refused)?)? {
+            Answer::Done(response) => return Ok(response.map(|text| answers.into_text(text))),
+            Answer::ReadOn(next) => (head.uri, body) = (next, Body::empty()),
+        }
+    }
+}
+
+/// Builds the gRPC call. Only a signed body is read here: admission reads all others.
+async fn to_grpc(
+    dialect: Dialect,
+    signatures: &Signatures,
+    mut head: Parts,
+    mut body: Body,
+) -> Result<(Arc<Call>, Request), Error> {
+    let mut signed = Bytes::new();
+    if dialect.is_signed() {
+        signed = signatures.prove(&mut head, body).await?;
+        body = signed.clone().into();
+    }
+    let (max_bytes, now) = (signatures.max_bytes, signatures.clock.now());
+    let translation = Arc::new(dialect.translate(&head, &signed, max_bytes, now)?);
+    let key = dialect.authorization(&head.headers);
+    address_to(&mut head, translation.rpc());
+    head.headers.remove(header::AUTHORIZATION);
+    head.headers.extend(key.map(|key| (header::AUTHORIZATION, key)));
+    if translation.batch() == Batch::AllOrNothing {
+        head.extensions.insert(CheckFirst);
+    }
+    let (weighing, converting) = (Arc::clone(&translation), Arc::clone(&translation));
+    head.extensions.insert(JsonBody {
+        framing: Framing::Whole,
+        weigh: Arc::new(move |body: &Bytes| weighing.weigh(body)),
+        convert: Arc::new(move |body: Bytes, _, frame: &mut Vec<u8>| {
+            let converted = converting.request(&body, frame);
+            converted.map_err(|error| status(Code::InvalidArgument, &error.reason, &error.message))
+        }),
+    });
+    Ok((translation, Request::from_parts(head, body)))
+}
+
+pub(super) fn refused(status: impl Into<Status>) -> Error {
+    let status = status.into();
+    let details = status.get_error_details();
+    let reason = details.error_info().map_or("INTERNAL", |info| &info.reason);
+    Error {
+        retry_after: details.retry_info().and_then(|info| info.retry_delay),
+        ..Error::new(api::http_status(status.code(), reason), reason, status.message())
+    }
+}
