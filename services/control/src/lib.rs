@@ -24,6 +24,6 @@ mod tls;
 mod webhooks;
 
 pub use domains::{DomainDeps, Publishing};
-pub use follow::notices::{NoticeSettings, SecretUrl};
+pub use problems::notices::{NoticeSettings, SecretUrl};
 pub use service::{Deps, start};
 pub use suppressions::SuppressionDeps;

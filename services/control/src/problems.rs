@@ -1,9 +1,10 @@
 //! The gRPC service `Problems`, and the other views of the list: its metric, and the answer to `doctor` (ADR 78).
 //!
 //! Every ingest process gathers the whole list, so no view needs a leader or a write. [`checks`] adds the problems that
-//! follow from shared state.
+//! follow from shared state, and [`notices`] tells people of all.
 
 mod checks;
+pub(crate) mod notices;
 
 use access::caller::Caller;
 use api::internal::ProblemReport;

@@ -35,13 +35,13 @@ use tonic::service::Routes;
 
 use crate::admin::AdminService;
 use crate::domains::DomainDeps;
-use crate::follow::notices::{self, NoticeSettings};
 use crate::follow::{guard, timelines};
 use crate::limits::LimitsService;
 use crate::messages::MessagesService;
 use crate::messages::logged::Logged;
 use crate::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::privacy::follow_erasures;
+use crate::problems::notices::{self, NoticeSettings};
 use crate::problems::{Checks, ProblemsService};
 use crate::reputation::blocklists::BlocklistService;
 use crate::reputation::dmarc::DmarcService;

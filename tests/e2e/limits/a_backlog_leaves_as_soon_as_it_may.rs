@@ -95,7 +95,7 @@ async fn the_many_sites_of_one_provider_wait_in_the_queue() -> anyhow::Result<()
         config.mailsim.providers =
             vec![RawProvider { address: Some(ADDRESS.into()), ..provider("microsoft365") }];
     });
-    let cluster = setup.start_with(1).await?;
+    let mut cluster = setup.start_with(1).await?;
     let domain = |number| format!("d{number}.microsoft365.example");
     let records = (0..all).map(|number| {
         let host = format!("d{number}.mail.protection.outlook.com.");

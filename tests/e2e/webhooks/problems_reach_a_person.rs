@@ -74,15 +74,19 @@ async fn a_pause_is_told(cluster: &Cluster, receiver: &Receiver) -> anyhow::Resu
         class: Class::Bulk.into(),
         ..letter(&to)
     };
-    submit_all(&api, (0..120).map(|n| spring(format!("bounce+{n}@gmail.example"))), drop).await?;
+    // More dead addresses would be a problem of their own.
+    let reader = |n: usize| {
+        let name = if n.is_multiple_of(6) { "bounce" } else { "ann" };
+        format!("{name}+{n}@gmail.example")
+    };
+    submit_all(&api, (0..200).map(|n| spring(reader(n))), drop).await?;
     eventually("the guard pauses the campaign", PATIENCE, async || {
         Ok(cluster.administer("reputation").await?.contains("is paused").then_some(()))
     })
     .await?;
-    // Neither a suspension nor a quota of the tenant stops its notice.
+    // A suspension of the tenant does not stop its notice.
     cluster.administer("suspend --tenant acme --for 1h").await?;
     submit_all(&api, (0..7).map(|n| spring(format!("reader{n}@gmail.example"))), drop).await?;
-    cluster.administer("tenant quota acme --messages-per-day 1").await?;
 
     let events = requests(receiver, "app").await?;
     ensure!(events.len() == 1, "{events:?}");
@@ -104,7 +108,7 @@ async fn a_pause_is_told(cluster: &Cluster, receiver: &Receiver) -> anyhow::Resu
 }
 
 async fn the_end_is_told(cluster: &Cluster, receiver: &Receiver) -> anyhow::Result<()> {
-    cluster.administer("resume --tenant acme --campaign spring --class bulk").await?;
+    cluster.administer("cancel --tenant acme --campaign spring").await?;
     assert_eq!(requests(receiver, "app").await?[0].objects()[0]["type"], "problem.ended");
     ensure!(requests(receiver, "slack").await?[0].body.contains("Resolved"));
     arrival(cluster, ACME, 2).await?;

@@ -1,11 +1,11 @@
 //! The problems that a snapshot shows: those of the workers, of providers, and of each tenant's waiting mail. Has no I/O.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::v1::{Limit, TopRow};
-use model::{Class, Order, Problem, Selection, Timestamp, shell_flag};
+use model::{Class, Order, Problem, Selection, Tenant, Timestamp, shell_flag};
 use records::problems::kinds::{self, Kind};
 use records::problems::words::{count, sentence, time};
 use telemetry::OTHER;
@@ -30,7 +30,9 @@ pub(super) fn find(
 ) -> Vec<Problem> {
     let pauses = suspensions.iter().filter(|order| order.is_by_guard());
     let pauses = pauses.filter_map(|order| pause(order, *paused.get(&order.selection)?));
-    let providers = top::providers(snapshot);
+    let mut providers = top::providers(snapshot);
+    let awaited = awaited_providers(snapshot);
+    providers.retain(|row| awaited.contains(&*row.name));
     let mut problems = Vec::from_iter(workers(snapshot).into_iter().chain(pauses));
     problems.extend(providers.iter().filter_map(|row| unreachable(snapshot, row)));
     problems.extend(bounces(snapshot));
@@ -84,6 +86,13 @@ fn pause(order: &Order, paused: Paused) -> Option<Problem> {
          The operator can end the pause: `postrider resume {flags}`."
         ),
     ))
+}
+
+/// The providers for which mail waits. Notices do not count, because they must cause no others (ADR 79).
+fn awaited_providers(snapshot: &Snapshot) -> HashSet<&str> {
+    let providers = snapshot.provider_names();
+    let waiting = snapshot.count.waiting.iter().filter(|it| it.mail.tenant != Tenant::OPERATOR);
+    waiting.filter_map(|waiting| providers.get(&*waiting.mail.domain).copied()).collect()
 }
 
 fn unreachable(snapshot: &Snapshot, row: &TopRow) -> Option<Problem> {

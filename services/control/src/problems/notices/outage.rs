@@ -22,7 +22,8 @@ pub(super) struct Outages(watch::Sender<Vec<TrackedProblem>>);
 
 /// Whether the queue may be unable to store anything while `problem` lasts.
 pub(super) fn is_outage(problem: &Problem) -> bool {
-    [kinds::NATS_DOWN.name, kinds::DISK_FULL.name].contains(&&*problem.kind)
+    let outages = [kinds::NATS_DOWN, kinds::DISK_FULL, kinds::QUEUE_UNAVAILABLE];
+    outages.iter().any(|kind| kind.name == problem.kind)
 }
 
 impl Outages {

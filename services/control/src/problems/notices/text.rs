@@ -35,13 +35,15 @@ pub(super) fn mail(notice: &Notice, reader: &Tenant) -> String {
         false => format!("You get this mail as a contact of the tenant {reader}."),
     };
     let paragraphs = Vec::from_iter(paragraphs).join("\n\n");
-    format!("{paragraphs}\n\n-- \n{footer}\nThe console's Overview lists all current problems.\n")
+    format!(
+        "{paragraphs}\n\n-- \n{footer}\nThe console and `postrider problems` list all current problems.\n"
+    )
 }
 
 pub(super) fn slack(notice: &Notice) -> String {
     let all = entries(notice);
     let more = all.len().saturating_sub(MAX_IN_SLACK);
-    let more = (more > 0).then(|| format!("And {more} more: see `postrider doctor`."));
+    let more = (more > 0).then(|| format!("And {more} more: see `postrider problems`."));
     let paragraphs = all.into_iter().take(MAX_IN_SLACK).map(paragraph).chain(more);
     let text = Vec::from_iter(paragraphs).join("\n\n");
     // Slack reads these as links and mentions, such as <!channel>.
