@@ -297,8 +297,6 @@ fn is_about_sources(kinds: &[i32], caller: &Caller, tenant: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use api::v1;
-
     use super::*;
 
     #[test]
@@ -313,35 +311,6 @@ mod tests {
         assert_eq!(remaining_lag(made(second - 60), now), Duration::ZERO);
         assert_eq!(remaining_lag(MessageId::derived(&[b"key"]), now), LAG);
         assert_eq!(remaining_lag(MessageId::from_bytes([0; 16]), now), Duration::ZERO);
-    }
-
-    #[test]
-    fn a_job_whose_events_cannot_be_read_is_not_called_ended() {
-        let event = |kind: i32| v1::Event {
-            kind,
-            occurred_at: Some(prost_types::Timestamp::default()),
-            accepted_at: Some(prost_types::Timestamp::default()),
-            tenant: "acme".into(),
-            class: v1::Class::Bulk.into(),
-            message_id: MessageId::fresh().to_string(),
-            job_id: JobId::fresh().to_string(),
-            recipient: "ann@gmail.example".into(),
-            ..v1::Event::default()
-        };
-        let job = JobId::fresh();
-        let cancellable = |kinds: &[i32]| {
-            let events = kinds.iter().map(|kind| Bytes::from(event(*kind).encode_to_vec()));
-            let timeline = Timeline { message: MessageId::fresh(), events: events.collect() };
-            cancellable(job, &timeline)
-        };
-        let (accepted, delivered) = (v1::EventKind::Accepted, v1::EventKind::Delivered);
-        let unknown = 1000;
-        let waiting = Some((Class::Bulk, "gmail.example".parse::<Domain>().unwrap()));
-        assert_eq!(cancellable(&[accepted.into(), unknown]).unwrap(), waiting);
-        assert_eq!(cancellable(&[unknown, delivered.into()]).unwrap(), None);
-        let refused = cancellable(&[unknown]).unwrap_err();
-        assert!(refused.message().contains(&job.to_string()), "{refused:?}");
-        assert!(refused.message().contains("upgrade ingest"), "{refused:?}");
     }
 
     #[test]

@@ -149,3 +149,40 @@ fn cancellable(job: JobId, timeline: &Timeline) -> Result<Waiting, Status> {
 fn not_cancelled(error: &QueueError) -> Status {
     unavailable_so(error, "and the message may still be sent; cancel it again")
 }
+
+#[cfg(test)]
+mod tests {
+    use api::v1;
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn a_job_whose_events_cannot_be_read_is_not_called_ended() {
+        let event = |kind: i32| v1::Event {
+            kind,
+            occurred_at: Some(prost_types::Timestamp::default()),
+            accepted_at: Some(prost_types::Timestamp::default()),
+            tenant: "acme".into(),
+            class: v1::Class::Bulk.into(),
+            message_id: MessageId::fresh().to_string(),
+            job_id: JobId::fresh().to_string(),
+            recipient: "ann@gmail.example".into(),
+            ..v1::Event::default()
+        };
+        let job = JobId::fresh();
+        let cancellable = |kinds: &[i32]| {
+            let events = kinds.iter().map(|kind| Bytes::from(event(*kind).encode_to_vec()));
+            let timeline = Timeline { message: MessageId::fresh(), events: events.collect() };
+            cancellable(job, &timeline)
+        };
+        let (accepted, delivered) = (v1::EventKind::Accepted, v1::EventKind::Delivered);
+        let unknown = 1000;
+        let waiting = Some((Class::Bulk, "gmail.example".parse::<Domain>().unwrap()));
+        assert_eq!(cancellable(&[accepted.into(), unknown]).unwrap(), waiting);
+        assert_eq!(cancellable(&[unknown, delivered.into()]).unwrap(), None);
+        let refused = cancellable(&[unknown]).unwrap_err();
+        assert!(refused.message().contains(&job.to_string()), "{refused:?}");
+        assert!(refused.message().contains("upgrade ingest"), "{refused:?}");
+    }
+}
