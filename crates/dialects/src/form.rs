@@ -48,7 +48,10 @@ impl Form {
     }
 
     /// The fields of the query and of `body`. An error is the last item.
-    pub(crate) fn entries(&self, body: &Bytes) -> impl Iterator<Item = Result<Entry, Error>> {
+    pub(crate) fn entries(
+        &self,
+        body: &Bytes,
+    ) -> impl Iterator<Item = Result<Entry, Error>> + use<> {
         let (encoded, parts) = match &self.delimiter {
             Some(delimiter) => (Bytes::new(), Some(multipart(body.clone(), delimiter.clone()))),
             None => (body.clone(), None),
