@@ -1,5 +1,7 @@
 //! Checks that Redis is of a kind that Postrider can use.
 
+use std::fmt;
+
 use redis::InfoDict;
 
 use crate::{History, HistoryError};
@@ -13,6 +15,16 @@ pub enum WrongKind {
     Sentinel,
     /// A replica. After a failover, this can pass by itself.
     Replica,
+}
+
+impl fmt::Display for WrongKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Cluster => "a Redis Cluster",
+            Self::Sentinel => "a Sentinel",
+            Self::Replica => "a replica",
+        })
+    }
 }
 
 impl History {

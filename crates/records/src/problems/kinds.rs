@@ -128,6 +128,10 @@ kinds! {
         "Ingest or a worker gets no answer from Redis.",
         "Mail is sent, but its status is not stored, and a repeated call may send it twice.",
         "Start Redis, or correct `redis.url`. `postrider doctor` shows the error.");
+    REDIS_UNUSABLE = critical("redis_unusable", 30,
+        "`redis.url` leads to a replica, a Redis Cluster or a Sentinel.",
+        "Mail is sent, but its status is not stored, and a repeated call may send it twice.",
+        "Make `redis.url` name one primary, or its Sentinels with `redis+sentinel://`.");
     REDIS_FULL = critical("redis_full", 0,
         "Redis has used all of its `maxmemory`.",
         "Mail is sent, but its status is not stored, and a repeated call may send it twice.",

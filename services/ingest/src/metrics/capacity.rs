@@ -188,7 +188,10 @@ async fn redis(metrics: &Metrics, history: History, problems: Reporter) {
                 memory.set([([], used as f64)]);
                 let used = limit.map(|limit| used as f64 / limit as f64);
                 share.set(used.map(|used| ([], used)));
-                problems.set(used.and_then(redis_problem));
+                let wrong = history.wrong_kind().await.ok().flatten();
+                let wrong =
+                    wrong.map(|kind| kinds::REDIS_UNUSABLE.about("", format!("Redis is {kind}.")));
+                problems.set(wrong.or(used.and_then(redis_problem)));
             }
             Err(error) => {
                 tracing::debug!(%error, "memory of redis not measured");

@@ -136,8 +136,15 @@ pub(super) async fn redis(config: &Config) -> Vec<Finding> {
             return vec![Finding { problem, ..redis_failed(&config.redis.url, &error) }];
         }
     };
-    if let Err(error) = deps::history(config).await {
-        return vec![Finding::new("redis", Grade::Bad, format!("{error:#}"), "")];
+    let wrong_kind = match deps::history(config).await {
+        Ok(history) => history.wrong_kind().await,
+        Err(error) => return vec![Finding::new("redis", Grade::Bad, format!("{error:#}"), "")],
+    };
+    if let Ok(Some(kind)) = wrong_kind {
+        let problem = kinds::REDIS_UNUSABLE.about("", "");
+        let found =
+            Finding::new("redis", Grade::Bad, format!("is {kind}"), kinds::REDIS_UNUSABLE.remedy);
+        return vec![Finding { problem: Some(problem.id()), ..found }];
     }
     let durability = match persistence {
         Persistence::Kept => {
