@@ -96,7 +96,7 @@ impl Signatures {
                 domain.is_some_and(|domain| domain.name == name && domain.is_proven())
             })
         })?;
-        let alias = self.alias(&Tenant::operator());
+        let alias = self.directory.alias(&Tenant::operator());
         Some(CoveringDomain { key: key.clone(), alias, record: record.clone() })
     }
 

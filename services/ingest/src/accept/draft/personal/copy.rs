@@ -82,7 +82,7 @@ impl<'a> Filler<'a> {
     fn reply_to(&mut self) -> Vec<String> {
         let form = self.form;
         let filled = form.reply_to.iter().map_while(|entry| self.field_value(entry));
-        filled.filter(|entry| !is_empty(entry)).collect()
+        filled.filter(|entry| !entry.trim().is_empty()).collect()
     }
 
     /// The header fields, each with its path in the request.
@@ -102,7 +102,7 @@ impl<'a> Filler<'a> {
             }
             let value = self.spend(name.len()).and_then(|()| self.field_value(value));
             let Some(value) = value else { break };
-            if !is_empty(&value) {
+            if !value.trim().is_empty() {
                 filled.push((path, HeaderField { name: name.clone(), value }));
             }
         }
@@ -146,7 +146,7 @@ impl<'a> Filler<'a> {
         self.spend(text.len())?;
         let plain = decoded(text);
         match self.form.placeholders.are_in(&plain) {
-            true => self.fill(&plain),
+            true => self.fill(&plain).map(without_empty_links),
             false => Some(text.to_owned()),
         }
     }
@@ -192,7 +192,11 @@ impl<'a> Filler<'a> {
     }
 }
 
-/// Whether nothing is left of a field's value but the brackets of empty links or addresses.
-fn is_empty(value: &str) -> bool {
-    value.chars().all(|c| c.is_whitespace() || "<>,".contains(c))
+/// Removes the items of a list that have become `<>`. Mail programs ignore a list that does not begin with a link
+/// (RFC 2369 section 2).
+fn without_empty_links(value: String) -> String {
+    if !value.contains("<>") {
+        return value;
+    }
+    value.split(',').filter(|item| item.trim() != "<>").collect::<Vec<_>>().join(",")
 }

@@ -119,9 +119,10 @@ fn header_fields_are_replaced_filled_in_or_left_out() {
     let field = |name: &str, value: &str| json!({ "name": name, "value": value });
     let draft = check(json!({
         "subject": "News",
+        "default_values": { "%none%": "" },
         "text": "Hi",
         "headers": [
-            field("List-Unsubscribe", "<%leave%>"), field("List-Unsubscribe-Post", "List-Unsubscribe=One-Click"),
+            field("List-Unsubscribe", "<%none%>, <%leave%>"), field("List-Unsubscribe-Post", "List-Unsubscribe=One-Click"),
             field("X-Plan", "free"), field("X-Same", "1"),
         ],
         "personalizations": [
