@@ -52,7 +52,7 @@ pub struct RawConfig {
     /// The public address of tracked links, without a path: `https://t.mail.example.com`. If it is set, tenants can
     /// track opens and clicks. Ingest needs it too. Keep it working for as long as people read your mail.
     pub tracking_url: String,
-    /// How long after a message was due its opens and clicks count. Redis keeps a counter for each opened message for
+    /// How long after a message was due its opens and clicks count. Without a message log, Redis counts them for
     /// this long. Links redirect for ever.
     pub tracking_max_age: String,
     /// Checks of the sources and the sending domains against DNS blocklists.
