@@ -68,7 +68,9 @@ impl Calendar {
             return Ok(false);
         }
         let stream = self.publisher.deferred_stream(&self.lane, self.class).await?;
-        if last(&stream, &self.lane.schedules(self.class)).await?.is_none() {
+        // The search for any schedule takes long if there are many, so the numbers decide first.
+        let has_only_tickets = listing.messages <= listing.subjects.values().sum();
+        if has_only_tickets && last(&stream, &self.lane.schedules(self.class)).await?.is_none() {
             // All schedules have left early. A newer ticket may precede its schedules.
             purge(&stream, &slots, listed_before).await?;
             return Ok(false);

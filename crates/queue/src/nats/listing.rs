@@ -12,6 +12,8 @@ use crate::QueueError;
 #[derive(Deserialize)]
 pub(crate) struct Listing {
     pub(crate) last_seq: u64,
+    /// The number of all messages of the stream, also on other subjects.
+    pub(crate) messages: u64,
     #[serde(default)]
     pub(crate) subjects: HashMap<String, u64>,
 }
