@@ -23,5 +23,5 @@ pub mod ses;
 pub use call::{Answer, Batch, Call, Weight};
 pub use dialect::Dialect;
 pub use error::Error;
-#[cfg(fuzzing)]
+#[cfg(any(test, fuzzing))]
 pub use fuzz::{fuzz_forms, fuzz_requests, fuzz_signatures};

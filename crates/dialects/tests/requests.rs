@@ -242,7 +242,7 @@ fn a_batch_of_ghost_has_values_and_a_key() {
 fn personalizations_share_a_message_where_they_can() {
     let to = |name: &str| json!([{ "email": format!("{name}@x.example") }]);
     let values = json!({ "-a-": "-b-", "-b-": "<" });
-    let mail = json!({ "content": [{ "type": "text/html", "value": "-a- -b-" }], "personalizations": [
+    let mail = json!({ "content": [{ "type": "text/html", "value": "-a- -b-" }], "headers": { "X-Postrider-Idempotency-Key": "k" }, "personalizations": [
             { "to": to("ann"), "substitutions": values }, { "to": to("bob") }, { "to": to("ann") },
             { "to": to("eve"), "send_at": 5 }, { "to": to("zoe"), "cc": to("joe"), "substitutions": values },
         ] });
@@ -253,6 +253,8 @@ fn personalizations_share_a_message_where_they_can() {
         [(2, "-a- -b-"), (1, "-a- -b-"), (1, "-a- -b-"), (0, "-b- <")]
     );
     assert_eq!(messages[0].default_values["-a-"], "-a-");
+    let keys = messages.iter().map(|it| parts(it).headers[0].value.as_str());
+    assert_eq!(Vec::from_iter(keys), ["k", "k/1", "k/2", "k/3"]);
 }
 
 #[test]

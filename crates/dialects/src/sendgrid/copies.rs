@@ -17,6 +17,7 @@ use crate::Error;
 use crate::call::internal;
 use crate::mail::{add_field, add_metadata, bare_address, unescaped};
 
+const IDEMPOTENCY_KEY: &str = "X-Postrider-Idempotency-Key";
 /// The bytes by which substitutions may lengthen a request.
 const SUBSTITUTED_BYTES: usize = 256 << 10;
 /// The bytes by which any request may grow, because its fields take more room in ours.
@@ -60,6 +61,7 @@ pub(super) fn messages(mut mail: Mail, room: usize) -> Result<SubmitBatchRequest
         messages[index].personalizations.push(personalization(envelope));
     }
     messages.iter_mut().for_each(unescaped);
+    messages.iter_mut().enumerate().skip(1).for_each(number_key);
     Ok(SubmitBatchRequest { messages })
 }
 
@@ -78,6 +80,16 @@ fn start(
         parts.from.clone_from(&envelope.from);
     }
     Ok((SubmitRequest { send_at: envelope.send_at.or(options.send_at), ..options.clone() }, parts))
+}
+
+/// Gives a later message of a request an idempotency key of its own, if the request has one in a header field.
+fn number_key((index, message): (usize, &mut SubmitRequest)) {
+    if let Some(Content::Parts(parts)) = &mut message.content {
+        let fields = parts.headers.iter_mut().filter(|field| !field.value.is_empty());
+        for key in fields.filter(|field| field.name.eq_ignore_ascii_case(IDEMPOTENCY_KEY)) {
+            key.value += &format!("/{index}");
+        }
+    }
 }
 
 fn personalization(envelope: Envelope) -> Personalization {
