@@ -14,6 +14,7 @@ use super::scheduled_batch;
 use super::schedules::{last, schedule_headers};
 use super::tickets::{Tickets, WAITLIST};
 use super::timers::{Timer, calendar_time, server_time};
+use crate::jobs::recall::due_message;
 use crate::nats::commit::{self, Entry};
 use crate::{Lane, Publisher, QueueError, Stage};
 
@@ -21,8 +22,8 @@ use crate::{Lane, Publisher, QueueError, Stage};
 const GRACE: Duration = Duration::from_secs(10);
 /// The same for a schedule in the calendar. Workers may need long for a large campaign.
 const CALENDAR_GRACE: Duration = Duration::from_secs(3600);
-/// nats-server times a republished schedule that is due within this time, even in a large stream. Such schedules come due
-/// no faster than they are republished.
+/// nats-server times a republished schedule that is due within this time, even in a large stream. A search finds only so
+/// many before that time has come.
 const SOON: Duration = Duration::from_secs(10);
 /// How many schedules are checked at once.
 const CONCURRENCY: usize = 16;
@@ -68,7 +69,7 @@ impl Publisher {
             .await
     }
 
-    /// Stores a schedule again, due at `at`. Returns 1, or 0 if the schedule has fired or changed in the meantime.
+    /// Makes a schedule due at `at`. Returns 1, or 0 if the schedule has fired or changed in the meantime.
     pub(crate) async fn republish(
         &self,
         lane: &Lane,
@@ -76,8 +77,29 @@ impl Publisher {
         schedule: StreamMessage,
         at: Timestamp,
     ) -> Result<usize, QueueError> {
+        // If the time has come, no timer is needed. So a long search cannot outrun that of nats-server.
+        let due = (at <= SystemClock.now()).then(|| due_message(schedule.clone())).flatten();
+        let entries = match due {
+            Some(due) => vec![due],
+            None => self.rescheduled(lane, class, schedule, at).await,
+        };
+        match commit::store_all(&self.jetstream, &entries).await {
+            Ok(()) => Ok(1),
+            Err(QueueError::Superseded) => Ok(0),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The messages that give `schedule` the time `at`. They must be stored atomically.
+    async fn rescheduled(
+        &self,
+        lane: &Lane,
+        class: Class,
+        schedule: StreamMessage,
+        at: Timestamp,
+    ) -> Vec<Entry> {
         let Some(mut replacement) = replacement(schedule, at) else {
-            return Ok(0);
+            return Vec::new();
         };
         let timer = match at > SystemClock.now() + SOON {
             true => self.timer(lane, class, replacement.payload.len()).await,
@@ -86,11 +108,7 @@ impl Publisher {
         let mut tickets = Tickets::new(lane, class, timer);
         // The calendar does not need the number of jobs.
         tickets.list(None, &mut replacement, 1);
-        match commit::store_all(&self.jetstream, &tickets.around(vec![replacement])).await {
-            Ok(()) => Ok(1),
-            Err(QueueError::Superseded) => Ok(0),
-            Err(error) => Err(error),
-        }
+        tickets.around(vec![replacement])
     }
 }
 
