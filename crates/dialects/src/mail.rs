@@ -14,6 +14,8 @@ use crate::Error;
 use crate::error::quoted;
 use crate::json::Field;
 
+/// Frameworks such as Rails pass these on from a MIME message that they have built and not sent. We write our own.
+const GENERATED: [&str; 4] = ["Date", "MIME-Version", "Content-Type", "Content-Transfer-Encoding"];
 /// A longer text is no address. It is refused before it is parsed.
 const MAX_ADDRESS_BYTES: usize = 32 << 10;
 
@@ -49,9 +51,10 @@ pub(crate) fn recipients(field: Field) -> Result<Vec<String>, Error> {
 
 /// Adds a header field. Vendors take Reply-To as one, and our API does not.
 pub(crate) fn add_field(parts: &mut MessageParts, name: String, value: String) {
-    match name.eq_ignore_ascii_case("reply-to") {
-        true => parts.reply_to.extend(Some(value).filter(|value| !value.trim().is_empty())),
-        false => parts.headers.push(HeaderField { name, value }),
+    if name.eq_ignore_ascii_case("reply-to") {
+        parts.reply_to.extend(Some(value).filter(|value| !value.trim().is_empty()));
+    } else if !GENERATED.iter().any(|generated| name.eq_ignore_ascii_case(generated)) {
+        parts.headers.push(HeaderField { name, value });
     }
 }
 

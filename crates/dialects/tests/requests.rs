@@ -125,6 +125,8 @@ fn every_dialect_gives_the_same_request() {
         ("cc", ""),
         ("bcc", "eve@x.example"),
         ("subject", "Grüße"),
+        ("h:bcc", "eve@x.example"),
+        ("h:mime-version", "1.0"),
         ("html", "<p>Hi</p>"),
         ("\"h:X-A\"", "b"),
         ("\"h:Reply-To\"", "help@shop.example"),

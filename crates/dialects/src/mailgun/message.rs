@@ -12,6 +12,7 @@ use crate::form::{Entry, Form};
 use crate::mail::{add_field, begins_with, idempotency_key, recipient, take_options};
 use crate::{Error, Weight};
 
+const ANY_FILE: &str = "application/octet-stream";
 /// The label of all mail from Ghost, and the variable with the id of its newsletter.
 const GHOST_LABEL: &str = "ghost-email";
 const GHOST_NEWSLETTER: &str = "email-id";
@@ -92,7 +93,10 @@ impl Message {
             ("attachment" | "inline", _) => parts.attachments.push(Attachment {
                 content_id: if name == "inline" { entry.filename.clone() } else { String::new() },
                 filename: entry.filename,
-                content_type: entry.content_type,
+                // Some clients give every file this type. Without one, the name decides.
+                content_type: Some(entry.content_type)
+                    .filter(|it| it != ANY_FILE)
+                    .unwrap_or_default(),
                 content: entry.value,
             }),
             (VARIABLES, _) if self.variables.is_none() => self.variables = Some(entry.value),
@@ -104,6 +108,10 @@ impl Message {
 
     fn in_parts(self) -> Result<SubmitRequest, Error> {
         let Self { mut parts, options, variables, .. } = self;
+        // Rails repeats these lists as header fields.
+        for (name, list) in [("cc", &parts.cc), ("bcc", &parts.bcc)] {
+            parts.headers.retain(|field| list.is_empty() || !field.name.eq_ignore_ascii_case(name));
+        }
         let mut request = options.into_request();
         request.idempotency_key = ghost_key(&request, &parts).unwrap_or_default();
         variables::personalize(&mut request, &mut parts, variables.as_deref())?;

@@ -5,7 +5,7 @@ use api::v1::{Attachment, MessageParts, SubmitRequest};
 use model::Timestamp;
 
 use crate::Error;
-use crate::json::Field;
+use crate::json::{Field, Object};
 use crate::mail::{add_field, add_metadata, recipients};
 
 pub(super) fn message(field: Field) -> Result<SubmitRequest, Error> {
@@ -47,14 +47,19 @@ fn attachment(field: Field) -> Result<Attachment, Error> {
     if content.value["type"] == "Buffer" {
         content = content.object()?.take("data");
     }
-    let ids = [file.text("content_id")?, file.text("inline_content_id")?];
     let attachment = Attachment {
         filename: file.text("filename")?,
-        content_type: file.text("content_type")?,
+        content_type: any_of(&mut file, &["content_type", "contentType"])?,
         content: content.bytes()?,
-        content_id: ids.into_iter().find(|id| !id.is_empty()).unwrap_or_default(),
+        content_id: any_of(&mut file, &["content_id", "contentId", "inline_content_id"])?,
     };
     file.finish(attachment)
+}
+
+/// The text of a field that clients spell in several ways.
+fn any_of(object: &mut Object, names: &[&str]) -> Result<String, Error> {
+    let set = names.iter().map(|name| object.take(name)).filter(Field::is_set);
+    set.reduce(|first, _| first).map_or(Ok(String::new()), Field::text)
 }
 
 fn tag(field: Field) -> Result<(String, String), Error> {
