@@ -22,9 +22,10 @@ const INGEST: Arrows = &[
     ("grpc",        "config accept"),
     ("http",        "content accept grpc"),
     ("audit",       "grpc"),
+    ("site",        "grpc"),
     ("smtp",        "config content certificate accept"),
     ("bounce_mail", "content accept"),
-    ("service",     "config metrics certificate accept grpc http audit smtp bounce_mail"),
+    ("service",     "config metrics certificate accept grpc http audit site smtp bounce_mail"),
 ];
 
 #[rustfmt::skip]

@@ -1,7 +1,7 @@
 //! Declares where each kind of record is stored, and how.
 
 use api::StoredWebhook;
-use api::internal::BlocklistRecord;
+use api::internal::{AcmeAccount, BlocklistRecord, IssuedCertificate};
 use api::v1::TlsExemption;
 use bytes::Bytes;
 use model::{DirectoryRecord, Order};
@@ -46,6 +46,16 @@ pub trait Setting: Message + Default + 'static {
 /// The key is the recipients' domain.
 impl Setting for TlsExemption {
     const NAME: &'static str = "tls-exemption";
+}
+
+/// The key is the host name.
+impl Setting for IssuedCertificate {
+    const NAME: &'static str = "certificate";
+}
+
+/// There is one.
+impl Setting for AcmeAccount {
+    const NAME: &'static str = "acme-account";
 }
 
 /// The stored form of a [`Setting`].

@@ -10,6 +10,8 @@ use crate::Shutdown;
 
 /// How often a service's readiness is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The reason of a service that has not reported yet.
+const STARTING: &str = "is starting";
 
 /// The readiness of each service in this process. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -38,13 +40,20 @@ impl Health {
     /// Registers `service`, initially as not ready.
     pub fn of(&self, service: &'static str) -> ServiceHealth {
         let health = ServiceHealth { service, all: self.clone() };
-        health.not_ready("is starting");
+        health.not_ready(STARTING);
         health
     }
 
     /// The current readiness of each service.
     pub fn services(&self) -> BTreeMap<&'static str, Readiness> {
         self.0.lock().clone()
+    }
+
+    /// Whether there are services, and each has reported whether it is ready.
+    pub(crate) fn has_started(&self) -> bool {
+        let services = self.0.lock();
+        let starting = Readiness::NotReady(STARTING.to_owned());
+        !services.is_empty() && services.values().all(|said| *said != starting)
     }
 }
 

@@ -5,12 +5,14 @@
 //!
 //! Invariant: a request that has arrived is answered, however many connections follow it.
 
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::http::StatusCode;
-use axum::response::IntoResponse as _;
+use axum::response::{IntoResponse as _, Response};
 use http_body_util::BodyExt as _;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -46,6 +48,37 @@ pub struct HttpLimits {
     pub body_bytes: usize,
     /// The time for a whole connection.
     pub timeout: Duration,
+}
+
+/// The pages of a service, for a port that another service of this process owns. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct Pages(Arc<OnceLock<(Router, usize)>>);
+
+impl Pages {
+    /// Lets `router` answer from now on. `body_bytes` is as in [`HttpLimits`].
+    pub fn open(&self, router: Router, body_bytes: usize) {
+        self.0.get_or_init(|| (router, body_bytes));
+    }
+
+    /// Answers a request of `client` as [`serve_http_with`] would. The caller limits the number of requests.
+    pub async fn answer(&self, request: Request<Body>, client: IpAddr) -> Response {
+        let Some((router, body_bytes)) = self.0.get() else {
+            return (StatusCode::SERVICE_UNAVAILABLE, "Please try again in a minute.\n")
+                .into_response();
+        };
+        let (mut head, body) = request.into_parts();
+        head.extensions.clear();
+        head.extensions.insert(SocketAddr::new(client, 0));
+        let body = tokio::time::timeout(CONNECTION_TIMEOUT, read_body(body, *body_bytes)).await;
+        match body.unwrap_or(Err(StatusCode::REQUEST_TIMEOUT)) {
+            Ok(body) => {
+                let answer =
+                    TowerToHyperService::new(router.clone()).call(Request::from_parts(head, body));
+                answer.await.into_response()
+            }
+            Err(status) => status.into_response(),
+        }
+    }
 }
 
 /// The progress of a connection.
@@ -154,9 +187,8 @@ async fn serve_one(
         async move {
             let (mut head, body) = request.into_parts();
             head.extensions.insert(client);
-            let body = match read_body(body, limits.body_bytes).await {
+            let body = match read_body(Body::new(body), limits.body_bytes).await {
                 Ok(body) => body,
-                Err(_) if limits.body_bytes == 0 => Body::empty(),
                 Err(status) => return Ok(status.into_response()),
             };
             stage.send_replace(Stage::Answering);
@@ -194,17 +226,25 @@ async fn serve_one(
 
 /// Reads to the end even of a body that is too large: some clients report an error if the connection closes before they
 /// have sent all of it.
-async fn read_body(mut body: Incoming, max_bytes: usize) -> Result<Body, StatusCode> {
+async fn read_body(mut body: Body, max_bytes: usize) -> Result<Body, StatusCode> {
     let mut kept = Some(Vec::new());
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| StatusCode::BAD_REQUEST)?;
+        let frame = match frame {
+            Ok(frame) => frame,
+            Err(_) if max_bytes == 0 => break,
+            Err(_) => return Err(StatusCode::BAD_REQUEST),
+        };
         let data = frame.into_data().unwrap_or_default();
         kept = kept.filter(|kept| kept.len() + data.len() <= max_bytes);
         if let Some(kept) = &mut kept {
             kept.extend_from_slice(&data);
         }
     }
-    kept.map(Body::from).ok_or(StatusCode::PAYLOAD_TOO_LARGE)
+    match kept {
+        Some(kept) => Ok(kept.into()),
+        None if max_bytes == 0 => Ok(Body::empty()),
+        None => Err(StatusCode::PAYLOAD_TOO_LARGE),
+    }
 }
 
 #[cfg(test)]

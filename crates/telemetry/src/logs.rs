@@ -8,8 +8,10 @@ use std::io::IsTerminal as _;
 use anyhow::Context as _;
 use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
 use opentelemetry_sdk::logs::SdkLoggerProvider;
-use tracing::{Level, Metadata, Subscriber};
+use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::filter::{EnvFilter, FilterFn, LevelFilter};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -41,6 +43,33 @@ pub enum LogFormat {
     Json,
     /// For a person at a terminal.
     Text,
+    /// For the journal of systemd: text without the time, and with a priority that `journalctl -p` selects.
+    Journal,
+}
+
+/// Begins each line with the priority of its level (sd-daemon(3)).
+struct WithPriority<F>(F);
+
+impl<S, N, F> FormatEvent<S, N> for WithPriority<F>
+where
+    S: Subscriber + for<'span> LookupSpan<'span>,
+    N: for<'writer> FormatFields<'writer> + 'static,
+    F: FormatEvent<S, N>,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut line: Writer<'_>,
+        event: &Event<'_>,
+    ) -> std::fmt::Result {
+        line.write_str(match *event.metadata().level() {
+            Level::ERROR => "<3>",
+            Level::WARN => "<4>",
+            Level::INFO => "<6>",
+            _ => "<7>",
+        })?;
+        self.0.format_event(context, line, event)
+    }
 }
 
 /// Checks that `filter` is a directive list. A single word must be a level: the library would treat
@@ -94,6 +123,15 @@ where
             .with_current_span(true)
             .boxed(),
         LogFormat::Text => lines.with_writer(out).compact().fmt_fields(EscapedFields).boxed(),
+        LogFormat::Journal => {
+            let text =
+                tracing_subscriber::fmt::format().compact().without_time().with_target(false);
+            lines
+                .with_writer(out)
+                .fmt_fields(EscapedFields)
+                .event_format(WithPriority(text))
+                .boxed()
+        }
     };
     lines.with_filter(FilterFn::new(is_safe_to_log)).boxed()
 }
@@ -153,7 +191,7 @@ mod tests {
     #[test]
     fn no_field_controls_the_terminal_or_forges_a_line() {
         let hostile = "a\x1b[2J\r\nforged\u{9b}\u{202e}";
-        for format in [LogFormat::Text, LogFormat::Json] {
+        for format in [LogFormat::Text, LogFormat::Journal, LogFormat::Json] {
             let (reader, writer) = std::io::pipe().unwrap();
             let log = Registry::default().with(lines(format, move || writer.try_clone().unwrap()));
             tracing::subscriber::with_default(log, || {

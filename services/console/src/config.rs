@@ -17,7 +17,7 @@ pub const DEFAULT_LISTEN: &str = "127.0.0.1:7980";
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawConfig {
-    /// Address and port of the console, which speaks plain HTTP. Publish it through a proxy with TLS. Empty:
+    /// Address and port of the console, which speaks plain HTTP. Publish it through `ingest.https`, or a proxy with TLS. Empty:
     /// `postrider all` runs no console.
     pub listen: String,
     /// The URL of the API, such as `https://mail.example.com`. Empty: the port of `ingest.listen` on this machine.

@@ -8,11 +8,11 @@ use askama::Template;
 use axum::extract::{Extension, Form, Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
+use runtime::client_behind;
 use serde::Deserialize;
 use tonic::{Code, Status};
 
 use crate::client::Client;
-use crate::protection::browser;
 use crate::session::Cookie;
 use crate::view::{Url, sentence};
 use crate::visit::App;
@@ -117,7 +117,7 @@ async fn begin_session(
     headers: &HeaderMap,
     key: &str,
 ) -> Result<HeaderValue, Status> {
-    let browser = browser(peer, headers, &app.trusted_proxies);
+    let browser = client_behind(peer.ip(), headers, &app.trusted_proxies);
     let _permit = app.logins.admit(model::client_network(browser))?;
     let client = Client::new(&app.login_channel, key, browser)?;
     let caller = client.identity().log_in(LogInRequest {}).await?;
@@ -129,7 +129,7 @@ async fn end_session(app: &App, peer: SocketAddr, headers: &HeaderMap) -> Result
     let Some((session, key)) = app.sessions.current(headers) else {
         return Ok(());
     };
-    let browser = browser(peer, headers, &app.trusted_proxies);
+    let browser = client_behind(peer.ip(), headers, &app.trusted_proxies);
     let mut identity = Client::new(&app.channel, &key, browser)?.identity();
     // Otherwise a copy of an ended session could use up the tenant's budget of audited calls.
     let asked = WhoAmIRequest { session: session.clone() };

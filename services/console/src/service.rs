@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use classify::Classifier;
 use model::Clock;
-use runtime::{HttpLimits, ServiceHealth, Shutdown, Tasks, serve_http_with};
+use runtime::{HttpLimits, Pages, ServiceHealth, Shutdown, Tasks, serve_http_with};
 use tokio::net::TcpListener;
 use tonic::transport::Endpoint;
 
@@ -90,6 +90,13 @@ impl Console {
             }
             false => format!("http://{}/login", self.address),
         }
+    }
+
+    /// The console, for another port of this process.
+    pub fn pages(&self) -> Pages {
+        let pages = Pages::default();
+        pages.open(router(Arc::clone(&self.app)), LIMITS.body_bytes);
+        pages
     }
 
     /// Serves until `shutdown`.

@@ -14,12 +14,12 @@ use axum::http::{Method, Uri, header};
 use classify::Classifier;
 use ipnet::IpNet;
 use model::{Clock, Timestamp};
+use runtime::client_behind;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::client::Client;
 use crate::in_progress::InProgress;
-use crate::protection::browser;
 use crate::session::Sessions;
 use crate::view::Url;
 
@@ -74,7 +74,7 @@ impl Visit {
             session.ok_or_else(|| Status::unauthenticated("there is no session"))?;
         let peer = request.extensions().get::<SocketAddr>().copied();
         let peer = peer.ok_or_else(|| Status::internal("the request has no connection"))?;
-        let browser = browser(peer, request.headers(), &app.trusted_proxies);
+        let browser = client_behind(peer.ip(), request.headers(), &app.trusted_proxies);
         let api = Client::new(&app.channel, &key, browser)?;
         let asked = WhoAmIRequest { session: session_id.clone() };
         let caller = api.identity().who_am_i(asked).await?.into_inner();

@@ -47,7 +47,8 @@ pub struct RawConfig {
     /// The public address of the unsubscribe page: `https://mail.example.com/unsubscribe`. If it is set, bulk mail
     /// from sending domains gets a one-click List-Unsubscribe field (RFC 8058), unless the message already has one.
     pub unsubscribe_url: String,
-    /// Address and port where the unsubscribe page and tracked links are served over HTTP. Put a TLS proxy in front of it.
+    /// Address and port where the unsubscribe page and tracked links are served over HTTP. Publish them through `ingest.https`, or a
+    /// proxy with TLS.
     pub unsubscribe_listen: String,
     /// The public address of tracked links, without a path: `https://t.mail.example.com`. If it is set, tenants can
     /// track opens and clicks. Ingest needs it too. Keep it working for as long as people read your mail.

@@ -13,7 +13,7 @@ use queue::Queue;
 use records::{Directory, Feed, Leader};
 use redis_state::History;
 use routing::{Providers, Records};
-use runtime::{Readiness, ServiceHealth, Shutdown, Tasks, serve_http};
+use runtime::{Pages, Readiness, ServiceHealth, Shutdown, Tasks, serve_http};
 use smtp::server::{Extension, Extensions, Limits, Settings};
 use telemetry::{Metrics, Traces};
 use tokens::Keys;
@@ -85,6 +85,7 @@ pub struct Feedback {
     listener: TcpListener,
     /// The listener of the unsubscribe page and of tracked links.
     web: Option<TcpListener>,
+    pages: Pages,
 }
 
 impl Feedback {
@@ -97,7 +98,13 @@ impl Feedback {
             true => Some(bind_web(config.unsubscribe_listen).await?),
             false => None,
         };
-        Ok(Self { config, deps, listener, web })
+        Ok(Self { config, deps, listener, web, pages: Pages::default() })
+    }
+
+    /// The unsubscribe page and tracked links, if there are any, for another port of this process. They answer once the
+    /// service runs.
+    pub fn pages(&self) -> Option<Pages> {
+        self.web.as_ref().map(|_| self.pages.clone())
     }
 
     /// The address of the SMTP port.
@@ -108,7 +115,7 @@ impl Feedback {
     /// Accepts reports until `shutdown`. Then finishes those in progress.
     pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
         let address = self.local_addr()?;
-        let Self { config, deps, listener, web } = self;
+        let Self { config, deps, listener, web, pages } = self;
         let tasks = Tasks::new(shutdown.child());
         let background = Tasks::new(tasks.shutdown().clone());
         tasks.keep("keep time", deps.queue.keep_time());
@@ -145,6 +152,7 @@ impl Feedback {
         if let Some(listener) = web {
             let links = tracked_links(&config, &deps, &tenants, &tasks)?;
             let router = unsubscribe::router(inbox, tenants).merge(links);
+            pages.open(router.clone(), 0);
             let serving = serve_http(listener, MAX_WEB_CONNECTIONS, tasks.clone(), router);
             tasks.keep_draining("serve the unsubscribe page and links", serving);
         }

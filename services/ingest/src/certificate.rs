@@ -1,5 +1,10 @@
 //! The TLS certificate for clients of the gRPC API and of SMTP. It is read again when its files change. Open
-//! connections keep the old one.
+//! connections keep the old one. A certificate that [`acme`] has got goes before that of the files.
+
+pub(crate) mod acme;
+mod issued;
+mod order;
+mod pace;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,6 +21,8 @@ use rustls::sign::CertifiedKey;
 use rustls::{Error, ServerConfig};
 use telemetry::Metrics;
 
+pub(crate) use self::issued::CHALLENGE_PROTOCOL;
+use self::issued::Issued;
 use crate::config::{Config, Tls};
 use crate::metrics::CERTIFICATE_VALIDITY;
 
@@ -33,13 +40,18 @@ pub fn check_certificate(config: &Config) -> anyhow::Result<()> {
 pub(crate) struct Certificate {
     files: Tls,
     current: RwLock<Arc<CertifiedKey>>,
+    issued: Issued,
 }
 
 impl Certificate {
     /// Reads `files`. The error names the faulty file and the problem.
     pub(crate) fn read(files: Tls) -> anyhow::Result<Arc<Self>> {
         let current = load(&files, &contents(&files)?)?;
-        Ok(Arc::new(Self { files, current: RwLock::new(Arc::new(current)) }))
+        Ok(Arc::new(Self {
+            files,
+            current: RwLock::new(Arc::new(current)),
+            issued: Issued::default(),
+        }))
     }
 
     /// A server configuration for TLS 1.2 and 1.3 with this certificate. `protocols` lists the ALPN
@@ -62,13 +74,18 @@ impl Certificate {
     pub(crate) fn observe(self: &Arc<Self>, metrics: &Metrics) {
         let this = Arc::clone(self);
         metrics.observe(&CERTIFICATE_VALIDITY, move |validity| {
-            let current = this.current.read();
+            let current = this.serving(None);
             let chain =
                 current.cert.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
             if let Some(end) = chain.map(|(_, one)| one.validity().not_after.timestamp()).min() {
                 validity.set((end - SystemClock.now().as_second()) as f64, &[]);
             }
         });
+    }
+
+    /// The certificate for a client that asks for `name`, or for none.
+    fn serving(&self, name: Option<&str>) -> Arc<CertifiedKey> {
+        self.issued.get(name).unwrap_or_else(|| Arc::clone(&self.current.read()))
     }
 
     /// Reloads the files whenever they change, forever. An unusable pair is ignored.
@@ -101,9 +118,12 @@ impl Certificate {
 }
 
 impl ResolvesServerCert for Certificate {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let current = self.current.read();
-        Some(Arc::clone(&current))
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let mut protocols = hello.alpn().into_iter().flatten();
+        match protocols.any(|protocol| protocol == CHALLENGE_PROTOCOL.as_bytes()) {
+            true => self.issued.challenge(hello.server_name()?),
+            false => Some(self.serving(hello.server_name())),
+        }
     }
 }
 

@@ -1,21 +1,24 @@
 //! The configuration of ingest.
 
 mod admin_keys;
+mod https;
 mod smtp;
 mod tls;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use access::keys::{AdminKeys, ApiKeys, ConfiguredKeys};
 use access::secret::{check_key, digest, parse_digest};
-use model::{ByteSize, Domain, Tenant, parse_duration, parse_nonzero_duration};
+use ipnet::IpNet;
+use model::{ByteSize, Domain, Tenant, parse_duration, parse_network, parse_nonzero_duration};
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 
 pub use self::admin_keys::RawAdminKey;
+pub use self::https::{Https, RawHttps};
 pub use self::smtp::{Listener, ListenerTls, RawListener, RawNetwork, RawSmtp, Smtp};
 pub use self::tls::{RawTls, Tls};
 
@@ -32,6 +35,12 @@ pub struct RawConfig {
     pub admin_key_sha256: Option<String>,
     /// More admin keys, one for each person or program. The audit trail names them. It calls the key above "admin".
     pub admin_keys: Vec<RawAdminKey>,
+    /// The networks from which admin keys work, in the API and in the console, besides this machine: addresses, or
+    /// networks such as "192.0.2.0/24". Empty: none if `ingest.https.listen` is set, and otherwise all.
+    pub admin_networks: Vec<String>,
+    /// The networks of your HTTP proxies. Only they may name the client's address in X-Forwarded-For. That address then
+    /// counts for the networks of keys, and in the audit trail.
+    pub trusted_proxies: Vec<String>,
     /// What to do with mail if its From domain is not a verified sending domain of the tenant. "by-tenant": accept it
     /// with a warning if the tenant has no sending domain, and refuse it if the tenant has one. "allow" or "refuse":
     /// do the same for all tenants. Mail from a domain that another tenant has verified is always refused. Mail from
@@ -55,6 +64,8 @@ pub struct RawConfig {
     pub drain_deadline: String,
     /// The TLS certificate for clients.
     pub tls: RawTls,
+    /// The public port for HTTPS.
+    pub https: RawHttps,
     /// The settings for SMTP submission.
     pub smtp: RawSmtp,
 }
@@ -82,6 +93,8 @@ impl Default for RawConfig {
             api_keys: Vec::new(),
             admin_key_sha256: None,
             admin_keys: Vec::new(),
+            admin_networks: Vec::new(),
+            trusted_proxies: Vec::new(),
             unverified_domains: UnverifiedDomains::ByTenant,
             max_message_size: "25MiB".into(),
             memory: "512MiB".into(),
@@ -91,6 +104,7 @@ impl Default for RawConfig {
             max_send_ahead: "30d".into(),
             drain_deadline: "30s".into(),
             tls: RawTls::default(),
+            https: RawHttps::default(),
             smtp: RawSmtp::default(),
         }
     }
@@ -120,6 +134,10 @@ pub struct Config {
     pub api_keys: ApiKeys,
     /// The admin keys.
     pub admin_keys: AdminKeys,
+    /// The networks that the operator has named for them.
+    admin_networks: Vec<IpNet>,
+    /// The networks whose X-Forwarded-For is believed.
+    pub trusted_proxies: Vec<IpNet>,
     /// The policy for mail from unverified domains.
     pub unverified_domains: UnverifiedDomains,
     /// The sending domain that the trial adds automatically.
@@ -140,6 +158,8 @@ pub struct Config {
     pub drain_deadline: Duration,
     /// The TLS certificate for clients.
     pub tls: Option<Tls>,
+    /// The public port, if there is one.
+    pub https: Option<Https>,
     /// The settings for SMTP submission.
     pub smtp: Smtp,
 }
@@ -148,6 +168,15 @@ impl Config {
     /// The longest a message may be in the queue.
     pub fn longest_stay(&self) -> Duration {
         self.max_lifetime + self.max_send_ahead
+    }
+
+    /// The networks from which admin keys work. Empty: all.
+    pub(crate) fn admin_networks(&self) -> Vec<IpNet> {
+        if self.admin_networks.is_empty() && self.https.is_none() {
+            return Vec::new();
+        }
+        let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+        loopback.into_iter().map(IpNet::from).chain(self.admin_networks.iter().copied()).collect()
     }
 
     /// The keys that are in the configuration.
@@ -216,11 +245,16 @@ impl TryFrom<RawConfig> for Config {
             faults.add("default_lifetime", "must not be longer than ingest.max_lifetime");
         }
         let (tls, smtp) = (raw.tls.check(&mut faults), raw.smtp.check(&mut faults));
+        let https = raw.https.check(&mut faults);
+        let admin_networks = networks("admin_networks", &raw.admin_networks, &mut faults);
+        let trusted_proxies = networks("trusted_proxies", &raw.trusted_proxies, &mut faults);
         let config = || {
             Some(Self {
                 listen: listen?,
                 api_keys,
                 admin_keys,
+                admin_networks,
+                trusted_proxies,
                 unverified_domains: raw.unverified_domains,
                 sample_domain: None,
                 max_message_size: max_message_size?,
@@ -231,11 +265,19 @@ impl TryFrom<RawConfig> for Config {
                 max_send_ahead: max_send_ahead?,
                 drain_deadline: drain_deadline?,
                 tls,
+                https,
                 smtp,
             })
         };
         faults.finish(config())
     }
+}
+
+fn networks(key: &str, texts: &[String], faults: &mut Faults) -> Vec<IpNet> {
+    let parse = |(index, text): (usize, &String)| {
+        faults.check(&format!("{key}[{index}]"), parse_network(text))
+    };
+    texts.iter().enumerate().filter_map(parse).collect()
 }
 
 fn api_keys(raw: &[RawApiKey], faults: &mut Faults) -> ApiKeys {
@@ -284,6 +326,22 @@ mod tests {
     #[test]
     fn the_defaults_are_valid() {
         assert!(Config::try_from(RawConfig::default()).is_ok());
+    }
+
+    #[test]
+    fn a_public_port_keeps_admin_keys_to_this_machine_and_the_named_networks() {
+        let allowed = |listen: &str, named: &[&str]| {
+            let (listen, hostname) = (listen.to_owned(), "mail.shop.example".to_owned());
+            let raw = RawConfig {
+                https: RawHttps { listen, hostname, ..RawHttps::default() },
+                admin_networks: named.iter().map(ToString::to_string).collect(),
+                ..RawConfig::default()
+            };
+            format!("{:?}", Config::try_from(raw).unwrap().admin_networks())
+        };
+        assert_eq!(allowed("", &[]), "[]");
+        assert_eq!(allowed("0.0.0.0:443", &[]), "[127.0.0.1/32, ::1/128]");
+        assert_eq!(allowed("", &["192.0.2.7"]), "[127.0.0.1/32, ::1/128, 192.0.2.7/32]");
     }
 
     #[test]

@@ -2,5 +2,5 @@
 
 pub(crate) mod admission;
 pub(crate) mod connections;
-mod optional_tls;
+pub(crate) mod encryption;
 pub(crate) mod submission;

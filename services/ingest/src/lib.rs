@@ -11,7 +11,8 @@
 //!
 //! The other modules:
 //!
-//! - `certificate`: the TLS certificate of all listeners.
+//! - `certificate`: the TLS certificates of all listeners, from files or by ACME.
+//! - `site`: the public port, which also serves the console and links.
 //! - `audit`: records who has changed or exported what.
 //! - `bounce_mail`: notifies SMTP senders of messages that failed later.
 //! - `service`: starts and stops everything, with [`config`] and [`metrics`].
@@ -28,8 +29,10 @@ mod grpc;
 mod http;
 pub mod metrics;
 mod service;
+mod site;
 mod smtp;
 
 pub use certificate::check_certificate;
 pub use http::openapi;
 pub use service::{Deps, Ingest};
+pub use site::Neighbours;

@@ -1,6 +1,7 @@
 //! Starts and stops the listener and the tasks of the service.
 
 mod accepting;
+mod public;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,12 +22,15 @@ use tokio::net::TcpListener;
 use tonic::service::Routes;
 
 use self::accepting::{agent, bouncer, readiness, submission};
+use self::public::Public;
 use crate::accept::agent::SubmissionAgent;
 use crate::audit::{self, Trail};
 use crate::certificate::Certificate;
 use crate::config::Config;
 use crate::grpc::admission::Admission;
-use crate::grpc::connections;
+use crate::grpc::connections::{self, Port};
+use crate::grpc::encryption::Encryption;
+use crate::site::Neighbours;
 use crate::smtp::SmtpListeners;
 
 /// How long shutdown waits for pending writes to Redis.
@@ -46,6 +50,12 @@ pub struct Deps {
     pub clock: Arc<dyn Clock>,
     /// The address of tracked links and the keys that sign them, if the installation has one.
     pub links: Option<(tracking::BaseUrl, tracking::LinkKeys)>,
+    /// The address of the unsubscribe page, if the installation has one.
+    pub unsubscribe_url: Option<String>,
+    /// Encrypts the private keys of certificates.
+    pub sealer: Option<Arc<signing::Sealer>>,
+    /// Looks up a name before its certificate is ordered.
+    pub dns: Arc<routing::Records>,
     /// The suppression list.
     pub suppressions: Suppressions,
     /// Reports whether the service accepts messages.
@@ -63,6 +73,7 @@ pub struct Ingest {
     listener: TcpListener,
     certificate: Option<Arc<Certificate>>,
     smtp: SmtpListeners,
+    public: Option<Public>,
 }
 
 impl Ingest {
@@ -73,7 +84,18 @@ impl Ingest {
         let listener = TcpListener::bind(config.listen).await;
         let listener =
             listener.with_context(|| format!("listen on ingest.listen {}", config.listen))?;
-        Ok(Self { config, deps, listener, certificate, smtp })
+        let public = match config.https.clone().zip(certificate.clone()) {
+            Some((https, certificate)) => Some(Public::bind(https, certificate).await?),
+            None => None,
+        };
+        Ok(Self { config, deps, listener, certificate, smtp, public })
+    }
+
+    /// Also serves these pages on the public port, if there is one.
+    pub fn publish(&mut self, neighbours: Neighbours) {
+        if let Some(public) = &mut self.public {
+            public.neighbours = neighbours;
+        }
     }
 
     /// The address of the API.
@@ -105,13 +127,20 @@ impl Ingest {
     /// Serves mail, and the other calls of the API in `routes`, until the shutdown of `tasks`. Then finishes the open
     /// calls, and waits for `tasks`.
     pub async fn run(self, access: Access, routes: Routes, tasks: Tasks) -> anyhow::Result<()> {
-        let Self { config, deps, listener, certificate, smtp } = self;
+        let Self { config, deps, listener, certificate, smtp, public } = self;
         let drain_deadline = config.drain_deadline;
         let Services { routes, agent } =
             start_services(config.clone(), &access, routes, &deps, &tasks).await?;
         let Access { keys, memory, .. } = access;
         tasks.keep("keep time", deps.queue.keep_time());
-        let tls = certificate.as_ref().map(|one| one.server(&["h2", "http/1.1"]));
+        let public = match public {
+            Some(public) => Some(public.start(routes.clone(), &deps, &tasks).await?),
+            None => None,
+        };
+        let encryption = match &certificate {
+            Some(certificate) => Encryption::Optional(certificate.server(&["h2", "http/1.1"])?),
+            None => Encryption::Off,
+        };
         if let Some(certificate) = certificate {
             certificate.observe(&deps.metrics);
             tasks.keep("follow the certificate", certificate.follow());
@@ -119,8 +148,12 @@ impl Ingest {
         tracing::info!(address = %listener.local_addr()?, "ingest listening");
         let clients = Tasks::new(tasks.shutdown().clone());
         smtp.serve(&config, keys, agent, Arc::clone(&memory), &clients)?;
-        let budget = memory.connection_budget();
-        connections::serve(listener, tls.transpose()?, routes, budget, &clients).await;
+        // Each port has a budget of its own, so that the public cannot displace the operator's connections.
+        let (proxies, budget) = (&config.trusted_proxies, memory.connection_budget());
+        let ports = public.into_iter().chain([Port { listener, encryption, routes }]);
+        let serving =
+            Vec::from_iter(ports.map(|port| connections::serve(port, proxies, budget, &clients)));
+        futures_util::future::join_all(serving).await;
         if clients.finish(drain_deadline).await.is_err() {
             tracing::warn!("calls still open at the deadline, ending them");
         }

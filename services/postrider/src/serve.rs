@@ -15,7 +15,7 @@ use console::Console;
 use delivery::Delivery;
 use egress::Egress;
 use feedback::Feedback;
-use ingest::Ingest;
+use ingest::{Ingest, Neighbours};
 use mailsim::Mailsim;
 use model::{Provider, SystemClock};
 use queue::Queue;
@@ -273,15 +273,19 @@ async fn services(
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
     let (ingest_deps, control) =
         deps::api(&config, &records, &suppressions, &observed, &shutdown).await?;
-    let ingest = Ingest::bind(config.ingest.clone(), ingest_deps).await?;
+    let mut ingest = Ingest::bind(config.ingest.clone(), ingest_deps).await?;
     let address = ingest.local_addr()?;
+    let mut neighbours =
+        Neighbours { console: None, links: feedback.as_ref().and_then(Feedback::pages) };
     if config.console.listen.is_some() {
         let console = bind_console(&config, address, &observed).await?;
         if let Some(playground) = &mut playground {
             playground.invite_to(&console);
         }
+        neighbours.console = Some(console.pages());
         services.spawn_vital("console", console.run(shutdown.clone()));
     }
+    ingest.publish(neighbours);
     let hook = additions.hook;
     let delivery_deps =
         deps::delivery(&config, &records, suppressions, &observed, &background, hook).await?;

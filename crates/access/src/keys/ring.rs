@@ -32,6 +32,11 @@ pub enum ApiKeyError {
         "the API key is not for use from {0}; use it in its networks, or create another one for {0}"
     )]
     Network(IpAddr),
+    /// An admin key was used from this address, which the operator has not named.
+    #[error(
+        "admin keys do not work from {0}; use this one on the server, or add the address to ingest.admin_networks"
+    )]
+    AdminNetwork(IpAddr),
     /// The key lacks this scope.
     #[error("the API key does not have the scope {0}, which this needs; use one that has it")]
     Scope(Scope),
@@ -40,7 +45,9 @@ pub enum ApiKeyError {
 impl ApiKeyError {
     fn code(&self) -> Code {
         match self {
-            Self::Unknown | Self::Expired(_) | Self::Network(_) => Code::Unauthenticated,
+            Self::Unknown | Self::Expired(_) | Self::Network(_) | Self::AdminNetwork(_) => {
+                Code::Unauthenticated
+            }
             Self::AdminKey | Self::Scope(_) => Code::PermissionDenied,
         }
     }
@@ -50,7 +57,7 @@ impl ApiKeyError {
             Self::Unknown => "API_KEY_INVALID",
             Self::AdminKey => "ADMIN_KEY",
             Self::Expired(_) => "API_KEY_EXPIRED",
-            Self::Network(_) => "API_KEY_NETWORK",
+            Self::Network(_) | Self::AdminNetwork(_) => "API_KEY_NETWORK",
             Self::Scope(_) => "API_KEY_SCOPE",
         }
     }

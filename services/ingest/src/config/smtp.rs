@@ -128,10 +128,7 @@ impl RawSmtp {
             let tenant = faults.parse(&key("tenant"), &raw.tenant);
             networks.extend(network.zip(tenant));
         }
-        let mut proxies = Vec::new();
-        for (index, text) in self.proxies.iter().enumerate() {
-            proxies.extend(faults.check(&format!("smtp.proxies[{index}]"), parse_network(text)));
-        }
+        let proxies = super::networks("smtp.proxies", &self.proxies, faults);
         Smtp {
             listeners,
             hostname,
@@ -144,9 +141,13 @@ impl RawSmtp {
 }
 
 impl Config {
-    /// Fails if an SMTP listener needs a certificate and none is configured. This is a separate
+    /// Fails if a listener needs a certificate and none is configured. This is a separate
     /// check, because `postrider all --embedded` generates one.
     pub fn check_listeners(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.tls.is_some() || self.https.is_none(),
+            "ingest.https.listen: needs a certificate, with ACME until the first is issued; set ingest.tls.certificate and ingest.tls.key"
+        );
         for (index, listener) in self.smtp.listeners.iter().enumerate() {
             anyhow::ensure!(
                 self.tls.is_some() || listener.tls == ListenerTls::None,

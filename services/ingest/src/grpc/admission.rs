@@ -7,11 +7,12 @@ mod body;
 mod compression;
 mod entries;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use access::caller::Caller;
 use access::calls::{self, Who};
-use access::keys::{ApiKeyError, Keys, VerifiedKey};
+use access::keys::{ApiKeyError, Keys, VerifiedKey, forwarded_for};
 use access::memory::{Memory, MessagePermits, Permit, busy, or_busy};
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
@@ -22,6 +23,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
+use ipnet::IpNet;
 use model::Tenant;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
@@ -56,6 +58,8 @@ pub(crate) struct Admission {
     keys: Arc<Keys>,
     memory: Arc<Memory>,
     max_bytes: usize,
+    /// Empty: admin keys work from everywhere.
+    admin_networks: Vec<IpNet>,
 }
 
 /// Resolves when the API key of a call is no longer valid.
@@ -156,7 +160,23 @@ fn until(closed: KeyInvalidated, body: Body) -> Body {
 
 impl Admission {
     pub(crate) fn new(config: &Config, keys: Arc<Keys>, memory: Arc<Memory>) -> Self {
-        Self { keys, memory, max_bytes: Memory::largest_call(config.memory) }
+        let max_bytes = Memory::largest_call(config.memory);
+        Self { keys, memory, max_bytes, admin_networks: config.admin_networks() }
+    }
+
+    /// Refuses an admin key from another network. If the client acts for a person, both their addresses count.
+    fn check_admin_network(&self, request: &Request) -> Result<(), Status> {
+        if self.admin_networks.is_empty() {
+            return Ok(());
+        }
+        let client: IpAddr = request.extensions().get().copied().ok_or_else(unconnected)?;
+        let is_stranger = |address: &IpAddr| {
+            !self.admin_networks.iter().any(|network| network.contains(&address.to_canonical()))
+        };
+        match std::iter::once(client).chain(forwarded_for(request.headers())).find(is_stranger) {
+            Some(stranger) => Err(ApiKeyError::AdminNetwork(stranger).into()),
+            None => Ok(()),
+        }
     }
 
     async fn admit(
@@ -169,6 +189,9 @@ impl Admission {
         let who = calls::find(path).map(|call| &call.who);
         let is_for_admins = is_private && who.is_none_or(|who| who.includes_admins());
         let is_admin = is_for_admins && self.keys.is_admin(request.headers());
+        if is_admin {
+            self.check_admin_network(&request)?;
+        }
         let (verified, acquired) = match is_private && !is_admin {
             true => {
                 let client = request.extensions().get().copied();

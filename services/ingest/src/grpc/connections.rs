@@ -15,17 +15,17 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use ipnet::IpNet;
 use model::Tenant;
 use parking_lot::Mutex;
-use runtime::{Shutdown, Tasks};
-use rustls::ServerConfig;
+use runtime::{Shutdown, Tasks, client_behind};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::codegen::Service as _;
 
-use super::optional_tls;
+use super::encryption::Encryption;
 
 /// The HTTP/2 flow control window in bytes, which is also the memory cost of a connection.
 const WINDOW_BYTES: u32 = 128 << 10;
@@ -56,6 +56,13 @@ const SECOND: Duration = Duration::from_secs(1);
 const FILES_DIVISOR: u64 = 4;
 /// The pause after `accept` fails, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
+
+/// A port, and what it serves.
+pub(crate) struct Port {
+    pub(crate) listener: TcpListener,
+    pub(crate) encryption: Encryption,
+    pub(crate) routes: Router,
+}
 
 /// A client's connection.
 #[derive(Debug)]
@@ -120,6 +127,11 @@ impl Peer {
     pub(crate) fn public_call(&self) -> Option<OwnedSemaphorePermit> {
         self.waste(PUBLIC_CALL_COST);
         Arc::clone(&self.public_calls).try_acquire_owned().ok()
+    }
+
+    /// Waits for the permit of a request for a page. A browser asks for many at once, and does not repeat a refused one.
+    pub(crate) async fn page(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.public_calls).acquire_owned().await.ok()
     }
 
     fn waste(&self, cost: u32) {
@@ -201,14 +213,10 @@ fn eviction_candidate(open: &BTreeMap<u64, Arc<Peer>>, fair: usize) -> Option<u6
     ranked.max().map(|(_, _, Reverse(number))| number)
 }
 
-/// Serves `routes` until shutdown. `memory` is the budget of all connections, in bytes.
-pub(crate) async fn serve(
-    listener: TcpListener,
-    tls: Option<Arc<ServerConfig>>,
-    routes: Router,
-    memory: usize,
-    tasks: &Tasks,
-) {
+/// Serves `port` until shutdown. `memory` is the budget of its connections, in bytes. `proxies` may name their clients.
+pub(crate) async fn serve(port: Port, proxies: &[IpNet], memory: usize, tasks: &Tasks) {
+    let Port { listener, encryption, routes } = port;
+    let proxies: Arc<[IpNet]> = proxies.into();
     let connections = Arc::new(Connections::new(max_connections(memory)));
     for number in 0.. {
         // A shutdown during the start leaves the records incomplete, so no client that has waited may be served.
@@ -234,15 +242,18 @@ pub(crate) async fn serve(
             continue;
         };
         let (connections, routes) = (Arc::clone(&connections), routes.clone());
-        let (tls, shutdown) = (tls.clone(), tasks.shutdown().clone());
+        let (encryption, shutdown) = (encryption.clone(), tasks.shutdown().clone());
+        let proxies = Arc::clone(&proxies);
         tasks.spawn("connection", async move {
             let accepted = tokio::select! {
                 () = shutdown.requested() => None,
                 () = peer.end.requested() => None,
-                accepted = optional_tls::accept(stream, tls) => Some(accepted),
+                accepted = encryption.accept(stream) => Some(accepted),
             };
             match accepted {
-                Some(Ok(stream)) => serve_one(stream, client, &peer, routes, &shutdown).await,
+                Some(Ok(stream)) => {
+                    serve_one(stream, client, &proxies, &peer, routes, &shutdown).await
+                }
                 Some(Err(error)) => tracing::debug!(%error, "connection lost"),
                 None => {}
             }
@@ -263,11 +274,13 @@ fn max_connections(memory: usize) -> usize {
 async fn serve_one(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     client: IpAddr,
+    proxies: &[IpNet],
     peer: &Arc<Peer>,
     routes: Router,
     shutdown: &Shutdown,
 ) {
     let service = service_fn(|mut request: hyper::Request<Incoming>| {
+        let client = client_behind(client, request.headers(), proxies);
         request.extensions_mut().insert(Arc::clone(peer));
         request.extensions_mut().insert(client);
         routes.clone().call(request)
@@ -344,7 +357,8 @@ mod tests {
             let _client = tokio::net::TcpStream::connect(address).await.unwrap();
             let tasks = Tasks::new(Shutdown::default());
             tasks.shutdown().request();
-            serve(listener, None, Router::new(), 1 << 20, &tasks).await;
+            let port = Port { listener, encryption: Encryption::Off, routes: Router::new() };
+            serve(port, &[], 1 << 20, &tasks).await;
             assert_eq!(tasks.finish(Duration::MAX).now_or_never(), Some(Ok(())));
         }
     }

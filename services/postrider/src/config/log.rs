@@ -12,7 +12,7 @@ use telemetry::LogFormat;
 #[serde(default, deny_unknown_fields)]
 pub struct RawLog {
     /// "json" for machines, or "text" for people. Text is coloured on a terminal unless `NO_COLOR`
-    /// is set. "auto" is text on a terminal and JSON elsewhere.
+    /// is set. "auto" is text on a terminal and in the journal of systemd, and JSON elsewhere.
     pub format: String,
     /// Which lines to log: a level ("info"), or levels by module ("info,delivery=debug"). Libraries
     /// that handle passwords, API keys or mail log nothing below "info".
@@ -40,6 +40,7 @@ impl TryFrom<RawLog> for Log {
     fn try_from(raw: RawLog) -> Result<Self, ConfigError> {
         let mut faults = Faults::new("log");
         let format = match raw.format.as_str() {
+            "auto" | "text" if runtime::logs_to_journal() => Some(LogFormat::Journal),
             "auto" if std::io::stderr().is_terminal() => Some(LogFormat::Text),
             "auto" | "json" => Some(LogFormat::Json),
             "text" => Some(LogFormat::Text),

@@ -185,6 +185,7 @@ pub(crate) async fn api(
 ) -> anyhow::Result<(ingest::Deps, control::Deps)> {
     let history = history(config).await?;
     await_keys(&history, shutdown).await;
+    let domains = domains(config)?;
     let ingest = ingest::Deps {
         queue: records.queue().clone(),
         records: records.clone(),
@@ -192,6 +193,9 @@ pub(crate) async fn api(
         has_log: config.message_log.is_some(),
         clock: Arc::new(SystemClock),
         links: config.feedback.tracking_url.clone().zip(link_keys(config, &[])?),
+        unsubscribe_url: config.feedback.unsubscribe_url.clone(),
+        sealer: domains.sealer.clone(),
+        dns: Arc::clone(&domains.dns),
         suppressions: suppressions.clone(),
         health: observed.health.of("ingest"),
         metrics: observed.metrics.clone(),
@@ -203,7 +207,7 @@ pub(crate) async fn api(
         history,
         log: message_log(config),
         clock: Arc::new(SystemClock),
-        domains: domains(config)?,
+        domains,
         suppressions: SuppressionDeps { known: suppressions.clone(), rules: config.suppression },
         webhook_addresses: config.events.webhooks.dialable(),
         has_unsubscribe_page: config.feedback.unsubscribe_url.is_some(),

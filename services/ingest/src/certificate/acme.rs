@@ -1,0 +1,287 @@
+//! Gets and renews certificates, and keeps them as records (ADR 82).
+//!
+//! Invariants: only the installation's own names, and the tracking hosts of verified domains whose CNAME leads here,
+//! cause an order. A client's handshake never does. No tenant's name delays the installation's own.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use api::internal::{AcmeAccount, IssuedCertificate};
+use model::{Clock, DirectoryRecord, Tenant, Timestamp, domain_prefix};
+use records::{Derived, Directory, Records};
+use routing::Answer;
+use runtime::Tasks;
+use signing::Sealer;
+use tokio::time::Instant;
+
+use super::Certificate;
+use super::issued::Leaf;
+use super::order::{self, Pair};
+use super::pace::{Budget, Obstacle, Setback};
+
+/// How often the certificates are compared with the names that need one.
+const TICK: Duration = Duration::from_secs(5);
+/// The key of the account's record, and the place of its sealed key.
+const ACCOUNT: &str = "account";
+/// A name that is no longer wanted keeps its certificate until that expires, for the links in old mail. This many do.
+const MAX_FORMER_NAMES: usize = 1000;
+
+/// Host names, each with its tenant if it is a tracking host.
+type Names = BTreeMap<String, Option<Tenant>>;
+
+/// What the client of the authority needs.
+pub(crate) struct Deps {
+    /// The URL of the authority's directory.
+    pub(crate) authority: String,
+    /// The name of the API.
+    pub(crate) hostname: String,
+    /// The host of the unsubscribe page.
+    pub(crate) unsubscribe_host: Option<String>,
+    /// The host of tracked links, which the CNAME records of tracking hosts name.
+    pub(crate) tracking_host: Option<String>,
+    pub(crate) certificate: Arc<Certificate>,
+    pub(crate) sealer: Arc<Sealer>,
+    pub(crate) dns: Arc<routing::Records>,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+struct Acme {
+    deps: Deps,
+    own_names: Arc<Names>,
+    tracking_hosts: Derived<DirectoryRecord, Names>,
+    accounts: Directory<AcmeAccount>,
+    stored: Directory<IssuedCertificate>,
+}
+
+/// Loads the stored certificates, and keeps all of them valid in `tasks`.
+pub(crate) async fn start(deps: Deps, records: &Records, tasks: &Tasks) {
+    let own = [Some(&deps.hostname), deps.unsubscribe_host.as_ref(), deps.tracking_host.as_ref()];
+    let own_names = Arc::new(own.into_iter().flatten().map(|name| (name.clone(), None)).collect());
+    let acme = Arc::new(Acme {
+        own_names,
+        tracking_hosts: Derived::new(records.follow().await, tracking_hosts),
+        accounts: records.follow().await,
+        stored: records.follow().await,
+        deps,
+    });
+    acme.load();
+    tasks.keep("renew certificates", Arc::clone(&acme).keep(|acme| Arc::clone(&acme.own_names)));
+    if acme.deps.tracking_host.is_some() {
+        let keeping = Arc::clone(&acme).keep(|acme| acme.tracking_hosts.get());
+        tasks.keep("renew the certificates of tracking hosts", keeping);
+    }
+    tasks.keep("remove former certificates", acme.sweep());
+}
+
+/// The tracking hosts of the domains that were verified. One that is degraded still has links in delivered mail.
+fn tracking_hosts(directory: &Directory<DirectoryRecord>) -> Names {
+    let hosts = directory.list(&domain_prefix(None)).into_iter().filter_map(|(_, record)| {
+        let record = record.value.ok()?;
+        let domain = record.domain().filter(|domain| domain.state.was_verified())?;
+        Some((domain.tracking_host()?, Some(domain.tenant.clone())))
+    });
+    hosts.collect()
+}
+
+impl Acme {
+    fn load(&self) {
+        let issued = &self.deps.certificate.issued;
+        issued.hostname.get_or_init(|| self.deps.hostname.clone());
+        for (name, record) in self.stored.list("") {
+            let Ok(record) = record.value else { continue };
+            match self.open(&name, &record) {
+                Ok(leaf) => drop(issued.leaves.write().insert(name, leaf)),
+                Err(error) => {
+                    let error = format!("{error:#}");
+                    tracing::warn!(
+                        name,
+                        error,
+                        "stored certificate cannot be used, ordering another"
+                    );
+                }
+            }
+        }
+    }
+
+    fn open(&self, name: &str, record: &IssuedCertificate) -> anyhow::Result<Leaf> {
+        let key = self.deps.sealer.open(&record.sealed_key, &place(name))?;
+        let mut leaf = Leaf::read(&record.chain, &key)?;
+        // The operator has tried a test authority first.
+        if record.authority != self.deps.authority {
+            leaf.renew_at = Timestamp::MIN;
+        }
+        Ok(leaf)
+    }
+
+    /// Keeps the certificates of the `wanted` names valid, for ever.
+    async fn keep(self: Arc<Self>, wanted: fn(&Self) -> Arc<Names>) {
+        let (mut setbacks, mut budget) = (BTreeMap::<String, Setback>::new(), Budget::default());
+        loop {
+            let names = wanted(&self);
+            setbacks.retain(|name, _| names.contains_key(name));
+            for (name, tenant) in names.iter() {
+                let must_wait = setbacks.get(name).is_some_and(|it| it.next_try > Instant::now());
+                if must_wait || !self.deps.certificate.issued.is_due(name, self.deps.clock.now()) {
+                    continue;
+                }
+                let earlier = setbacks.remove(name);
+                if let Err(obstacle) = self.obtain(name, tenant.as_ref(), &mut budget).await {
+                    log(name, tenant.as_ref(), &obstacle, earlier.as_ref());
+                    setbacks.insert(name.clone(), Setback::after(earlier, obstacle));
+                }
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    async fn obtain(
+        &self,
+        name: &str,
+        tenant: Option<&Tenant>,
+        budget: &mut Budget,
+    ) -> Result<(), Obstacle> {
+        let leads_here = match tenant {
+            Some(_) => self.is_alias(name).await,
+            None => self.may_have_address(name).await,
+        };
+        if !leads_here {
+            return Err(Obstacle::NoRecord);
+        }
+        if tenant.is_some_and(|tenant| !budget.admit(tenant)) {
+            return Err(Obstacle::NoTurn);
+        }
+        self.order(name).await.map_err(Obstacle::Failed)
+    }
+
+    async fn is_alias(&self, name: &str) -> bool {
+        match (self.deps.dns.cname(name).await, &self.deps.tracking_host) {
+            (Answer::Found(targets), Some(own)) => targets.contains(own),
+            _ => false,
+        }
+    }
+
+    /// The service starts before the operator has published its name, and authorities allow few failed checks.
+    async fn may_have_address(&self, name: &str) -> bool {
+        let answers = tokio::join!(self.deps.dns.ipv4(name), self.deps.dns.ipv6(name));
+        !matches!(answers, (Answer::Missing, Answer::Missing))
+    }
+
+    async fn order(&self, name: &str) -> anyhow::Result<()> {
+        let issued = &self.deps.certificate.issued;
+        let account = order::account(&self.deps.authority, self.account_key().await?).await?;
+        let pair = order::certificate(&account, name, issued).await?;
+        let leaf = Leaf::read(&pair.chain, pair.key.as_bytes())?;
+        let (renew_at, expires_at) = (leaf.renew_at, leaf.expires_at);
+        issued.leaves.write().insert(name.to_owned(), leaf);
+        tracing::info!(name, %expires_at, "certificate issued");
+        if let Err(error) = self.store(name, pair).await {
+            let error = format!("{error:#}");
+            tracing::warn!(name, error, "certificate not stored, a restart orders another");
+        }
+        ensure!(
+            renew_at > self.deps.clock.now(),
+            "the new certificate ends at {expires_at} already; check the clock"
+        );
+        Ok(())
+    }
+
+    async fn account_key(&self) -> anyhow::Result<Vec<u8>> {
+        let sealer = &self.deps.sealer;
+        let new = sealer.seal(&order::new_account_key()?, &place(ACCOUNT))?;
+        let keep_or_create = |stored: Option<&AcmeAccount>| {
+            let usable = stored.filter(|account| sealer.has_sealed(&account.sealed_key)).cloned();
+            anyhow::Ok(usable.unwrap_or_else(|| AcmeAccount { sealed_key: new.clone().into() }))
+        };
+        let account = self.accounts.update(ACCOUNT, keep_or_create).await;
+        let account = account.context("store the account")??;
+        Ok(sealer.open(&account.sealed_key, &place(ACCOUNT))?)
+    }
+
+    async fn store(&self, name: &str, pair: Pair) -> anyhow::Result<()> {
+        let record = IssuedCertificate {
+            chain: pair.chain,
+            sealed_key: self.deps.sealer.seal(pair.key.as_bytes(), &place(name))?.into(),
+            authority: self.deps.authority.clone(),
+        };
+        self.stored.set(name, &record).await?;
+        Ok(())
+    }
+
+    /// Removes the certificates of names that are no longer wanted, for ever.
+    async fn sweep(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(Duration::from_secs(3600)).await;
+            for name in self.former_names() {
+                self.deps.certificate.issued.leaves.write().remove(&name);
+                if let Some(record) = self.stored.get(&name)
+                    && let Err(error) = self.stored.remove(&name, record.revision).await
+                {
+                    tracing::debug!(name, %error, "former certificate not removed");
+                }
+            }
+        }
+    }
+
+    /// The names that are not wanted, and whose certificates have expired or are too many.
+    fn former_names(&self) -> BTreeSet<String> {
+        let (hosts, now) = (self.tracking_hosts.get(), self.deps.clock.now());
+        let is_wanted =
+            |name: &String| self.own_names.contains_key(name) || hosts.contains_key(name);
+        let leaves = self.deps.certificate.issued.leaves.read();
+        let mut former = Vec::from_iter(leaves.iter().filter(|(name, _)| !is_wanted(name)));
+        former.sort_by_key(|(_, leaf)| Reverse(leaf.expires_at));
+        let valid = former.partition_point(|(_, leaf)| leaf.expires_at > now);
+        former.into_iter().skip(valid.min(MAX_FORMER_NAMES)).map(|(name, _)| name.clone()).collect()
+    }
+}
+
+/// The associated data of a sealed key.
+fn place(name: &str) -> String {
+    format!("acme {name}")
+}
+
+fn log(name: &str, tenant: Option<&Tenant>, obstacle: &Obstacle, earlier: Option<&Setback>) {
+    match obstacle {
+        Obstacle::Failed(error) => {
+            let error = format!("{error:#}");
+            tracing::warn!(name, error, "certificate not issued, trying again later");
+        }
+        Obstacle::NoRecord if tenant.is_none() && earlier.is_none() => {
+            tracing::info!(
+                name,
+                "host name has no address in DNS yet, its certificate waits for that"
+            );
+        }
+        Obstacle::NoRecord | Obstacle::NoTurn => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{DomainState, SendingDomain, domain_key};
+
+    use super::*;
+
+    #[test]
+    fn only_a_verified_domain_can_cause_an_order() {
+        let tenant: Tenant = "acme".parse().unwrap();
+        let domain = |name: &str, state, label: Option<&str>| {
+            let domain = SendingDomain {
+                state,
+                tracking_label: label.map(|label| label.parse().unwrap()),
+                ..SendingDomain::new(tenant.clone(), name.parse().unwrap(), Timestamp::UNIX_EPOCH)
+            };
+            (domain_key(&tenant, &domain.name), DirectoryRecord::Domain(domain))
+        };
+        let directory = Directory::fixed([
+            domain("verified.example", DomainState::Verified, Some("links")),
+            domain("pending.example", DomainState::Pending, Some("links")),
+            domain("plain.example", DomainState::Verified, None),
+        ]);
+        let expected = Names::from([("links.verified.example".to_owned(), Some(tenant.clone()))]);
+        assert_eq!(tracking_hosts(&directory), expected);
+    }
+}

@@ -1,0 +1,169 @@
+//! The public port: passes each request to the API, the console, or the pages of links (ADR 82).
+//!
+//! Invariant: only the installation's own host name reaches the API and the console. A tenant's name serves links alone.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::uri::Authority;
+use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::response::{IntoResponse as _, Response};
+use runtime::Pages;
+use tonic::codegen::Service as _;
+use url::Url;
+
+use crate::grpc::connections::Peer;
+
+/// The paths of tracked links begin with this.
+const TRACKED_LINKS: &str = "/t/";
+/// Requests for these paths are for the API even without a key, so that they get its error or its description.
+const API_PATHS: [&str; 5] = ["/v1/", "/v2/", "/v3/", "/postrider.", "/grpc."];
+
+/// The pages that other services of this process have.
+#[derive(Debug, Clone, Default)]
+pub struct Neighbours {
+    /// The console.
+    pub console: Option<Pages>,
+    /// The unsubscribe page and tracked links.
+    pub links: Option<Pages>,
+}
+
+/// The names and paths that decide who answers.
+pub(crate) struct Layout {
+    hostname: String,
+    /// The host of the unsubscribe page, and its path with a final slash.
+    unsubscribe: Option<(String, String)>,
+}
+
+/// The service that a request is for.
+#[derive(Debug, PartialEq, Eq)]
+enum Addressee {
+    Api,
+    Console,
+    Links,
+    Nobody,
+}
+
+struct Site {
+    layout: Layout,
+    api: Router,
+    neighbours: Neighbours,
+}
+
+impl Layout {
+    pub(crate) fn new(hostname: &str, unsubscribe_url: Option<&str>) -> Self {
+        let unsubscribe = unsubscribe_url.and_then(|url| {
+            let url = Url::parse(url).ok()?;
+            Some((url.host_str()?.to_owned(), format!("{}/", url.path().trim_end_matches('/'))))
+        });
+        Self { hostname: hostname.to_owned(), unsubscribe }
+    }
+
+    /// The host of the unsubscribe page, if there is one.
+    pub(crate) fn unsubscribe_host(&self) -> Option<&str> {
+        self.unsubscribe.as_ref().map(|(host, _)| host.as_str())
+    }
+
+    /// The vendors' dialects share paths with the console. Browsers send no Authorization field, so that decides.
+    fn addressee(&self, request: &Request) -> Addressee {
+        let authority = authority(request);
+        let host = authority.as_ref().map_or("", Authority::host).trim_end_matches('.');
+        let (host, path) = (host.to_ascii_lowercase(), request.uri().path());
+        let is_own = host == self.hostname;
+        let is_call = request.headers().contains_key(header::AUTHORIZATION)
+            || API_PATHS.iter().any(|start| path.starts_with(start));
+        let is_unsubscribe = |(page_host, start): &(String, String)| {
+            host == *page_host && path.starts_with(start.as_str())
+        };
+        if path.starts_with(TRACKED_LINKS) {
+            Addressee::Links
+        } else if is_own && is_call {
+            Addressee::Api
+        } else if self.unsubscribe.as_ref().is_some_and(is_unsubscribe) {
+            Addressee::Links
+        } else if is_own {
+            Addressee::Console
+        } else {
+            Addressee::Nobody
+        }
+    }
+}
+
+/// The routes of the public port.
+pub(crate) fn router(layout: Layout, api: Router, neighbours: Neighbours) -> Router {
+    Router::new().fallback(serve).with_state(Arc::new(Site { layout, api, neighbours }))
+}
+
+async fn serve(State(site): State<Arc<Site>>, request: Request) -> Response {
+    let addressee = site.layout.addressee(&request);
+    let pages = match addressee {
+        Addressee::Api => {
+            let answer = site.api.clone().call(request);
+            return answer.await.into_response();
+        }
+        Addressee::Console => site.neighbours.console.as_ref(),
+        Addressee::Links => site.neighbours.links.as_ref(),
+        Addressee::Nobody => None,
+    };
+    let peer = request.extensions().get::<Arc<Peer>>().cloned();
+    let client = request.extensions().get::<IpAddr>().copied();
+    let (Some(pages), Some(peer), Some(client)) = (pages, peer, client) else {
+        return (StatusCode::NOT_FOUND, "There is no such page.\n").into_response();
+    };
+    let (_call, _permit) = (peer.call(), peer.page().await);
+    pages.answer(as_http1(request), client).await
+}
+
+/// The host and port that the client asks for. HTTP/2 has them in the URI.
+fn authority(request: &Request) -> Option<Authority> {
+    let field = || request.headers().get(header::HOST)?.to_str().ok()?.parse().ok();
+    request.uri().authority().cloned().or_else(field)
+}
+
+/// Moves the host from the URI to the Host field, where the pages look for it.
+fn as_http1(mut request: Request) -> Request {
+    let host = authority(&request).and_then(|host| HeaderValue::from_str(host.as_str()).ok());
+    if let Some(host) = host {
+        request.headers_mut().insert(header::HOST, host);
+    }
+    if let Some(path) = request.uri().path_and_query().cloned() {
+        *request.uri_mut() = Uri::from(path);
+    }
+    request
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+
+    use super::Addressee::{Api, Console, Links, Nobody};
+    use super::*;
+
+    #[test]
+    fn only_the_own_name_reaches_the_api_and_the_console() {
+        let layout = Layout::new("mail.example", Some("https://mail.example/unsubscribe"));
+        for (host, path, without_key, with_key) in [
+            ("mail.example", "/v1/messages", Api, Api),
+            ("MAIL.example.:443", "/grpc.health.v1.Health/Check", Api, Api),
+            ("mail.example", "/domains", Console, Api),
+            ("mail.example", "/unsubscribe/token", Links, Api),
+            ("mail.example", "/t/token/link", Links, Links),
+            ("links.shop.example", "/t/token/link", Links, Links),
+            ("links.shop.example", "/v1/messages", Nobody, Nobody),
+            ("links.shop.example", "/login", Nobody, Nobody),
+            ("links.shop.example", "/unsubscribe/token", Nobody, Nobody),
+        ] {
+            let http1 = axum::http::Request::get(path).header(header::HOST, host);
+            assert_eq!(
+                layout.addressee(&http1.body(Body::empty()).unwrap()),
+                without_key,
+                "{host}{path}"
+            );
+            let http2 = axum::http::Request::get(format!("https://{host}{path}"));
+            let http2 = http2.header(header::AUTHORIZATION, "Bearer key").body(Body::empty());
+            assert_eq!(layout.addressee(&http2.unwrap()), with_key, "{host}{path}");
+        }
+    }
+}
