@@ -7,6 +7,7 @@
 //! mail names its tenant. No input stops a writer. The tables stay within a limit in bytes (ADR 67).
 
 mod audit;
+mod backup;
 mod content;
 mod coverage;
 mod database;
@@ -25,6 +26,7 @@ mod text;
 mod write;
 
 pub use audit::{AuditPage, AuditRecord, AuditSearch};
+pub use backup::{Dump, Restore, Rows};
 pub use content::Content;
 pub use coverage::{Coverage, Gap};
 pub use database::{Database, MessageLog, Settings};

@@ -18,6 +18,8 @@ pub enum State {
     Queued,
     /// Waits for another attempt.
     Deferred,
+    /// It was waiting when a backup was taken, and the queue was lost afterwards. It may have been sent.
+    Unknown,
     /// Suppressed after it was queued.
     Suppressed,
     /// Cancelled by its sender.
@@ -36,11 +38,12 @@ pub enum State {
 
 impl State {
     /// All states, in their order. Stored ranks depend on it.
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Anonymous,
         Self::NotQueued,
         Self::Queued,
         Self::Deferred,
+        Self::Unknown,
         Self::Suppressed,
         Self::Cancelled,
         Self::Quarantined,
@@ -57,6 +60,7 @@ impl State {
             Self::NotQueued => "not_queued",
             Self::Queued => "queued",
             Self::Deferred => "deferred",
+            Self::Unknown => "unknown",
             Self::Suppressed => "suppressed",
             Self::Cancelled => "cancelled",
             Self::Quarantined => "quarantined",
@@ -65,6 +69,12 @@ impl State {
             Self::Delivered => "delivered",
             Self::BouncedLate => "bounced_late",
         }
+    }
+
+    /// The [`rank`] of an event with this state.
+    pub(crate) fn rank(self, attempt: u32) -> i32 {
+        const ATTEMPTS: u32 = 1_000_000;
+        (self as u32 * ATTEMPTS + attempt.min(ATTEMPTS - 1)).cast_signed()
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
@@ -137,8 +147,7 @@ impl Outcome {
 
 /// Orders the events of a job: by state, and then by attempt.
 fn rank(entry: &Entry) -> i32 {
-    const ATTEMPTS: u32 = 1_000_000;
-    (entry.state as u32 * ATTEMPTS + entry.attempt.min(ATTEMPTS - 1)).cast_signed()
+    entry.state.rank(entry.attempt)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod room;
 mod series;
 mod shares;
 mod trim;
+mod unknown;
 mod vacuum;
 
 use std::collections::{BTreeSet, HashMap};
@@ -25,6 +26,7 @@ use self::counts::Changes;
 use self::room::Room;
 pub use self::room::Size;
 pub use self::trim::Removed;
+pub(crate) use self::unknown::mark_unknown;
 use crate::schema::Lock;
 use crate::text::day_of;
 use crate::{Entry, LogError, MessageLog, Settings, mail, partitions};

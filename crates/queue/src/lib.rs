@@ -57,6 +57,7 @@ pub use lanes::waitlist::{Tag, Waitlist};
 pub use nats::dial::{AddressError, check_monitor, check_servers};
 pub use queue::Queue;
 pub use settings::{Settings, SyncPolicy};
+pub use stores::backup::{Backup, CopiedRecord};
 pub use stores::blobs::Blobs;
 pub use stores::bucket::{Bucket, BucketName, BucketUpdate, ChangeError, Listing};
 pub use stores::cancellations::{Cancellations, Canceller};

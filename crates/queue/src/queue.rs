@@ -289,6 +289,11 @@ impl Queue {
         Bucket::new(self.jetstream.clone(), name)
     }
 
+    /// Copies the records out of the queue, and into an empty one.
+    pub fn backup(&self) -> crate::Backup {
+        crate::Backup::new(self.jetstream.clone(), self.settings.clone())
+    }
+
     /// How long the queue keeps what it cannot erase.
     pub fn retention(&self) -> Retention {
         Retention::of(&self.settings)

@@ -1,5 +1,6 @@
 //! The streams and buckets, and everything that they hold besides jobs.
 
+pub(crate) mod backup;
 pub(crate) mod blobs;
 pub(crate) mod bucket;
 pub(crate) mod cancellations;

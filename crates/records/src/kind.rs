@@ -1,7 +1,7 @@
 //! Declares where each kind of record is stored, and how.
 
 use api::StoredWebhook;
-use api::internal::{AcmeAccount, BlocklistRecord, IssuedCertificate};
+use api::internal::{AcmeAccount, BackupStatus, BlocklistRecord, IssuedCertificate};
 use api::v1::TlsExemption;
 use bytes::Bytes;
 use model::{DirectoryRecord, Order};
@@ -56,6 +56,11 @@ impl Setting for IssuedCertificate {
 /// There is one.
 impl Setting for AcmeAccount {
     const NAME: &'static str = "acme-account";
+}
+
+/// There is one.
+impl Setting for BackupStatus {
+    const NAME: &'static str = "backup";
 }
 
 /// The stored form of a [`Setting`].

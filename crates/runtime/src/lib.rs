@@ -24,5 +24,5 @@ pub use health::{Health, Readiness, ServiceHealth};
 pub use http::{HttpLimits, Pages, serve_http, serve_http_with};
 pub use proxies::client_behind;
 pub use shutdown::{Shutdown, on_signal};
-pub use systemd::{has_systemd, logs_to_journal, notify_systemd};
+pub use systemd::{logs_to_journal, notify_systemd};
 pub use tasks::{StillBusy, Tasks, contain};

@@ -9,11 +9,6 @@ use crate::{Health, Readiness, environment};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether systemd manages this machine.
-pub fn has_systemd() -> bool {
-    sd_notify::booted().unwrap_or(false)
-}
-
 /// Whether standard error leads to the journal. The variable alone may be inherited by a process that writes elsewhere.
 pub fn logs_to_journal() -> bool {
     let stream = rustix::fs::fstat(std::io::stderr().as_fd()).ok();

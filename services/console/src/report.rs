@@ -128,7 +128,11 @@ impl<'a> Report<'a> {
 
     pub(crate) fn volume(&self, rows: &[StatisticsRow]) -> Card {
         let bars = self.bars(rows, "", |counts| {
-            let other = counts.expired + counts.quarantined + counts.cancelled + counts.suppressed;
+            let other = counts.expired
+                + counts.quarantined
+                + counts.cancelled
+                + counts.suppressed
+                + counts.unknown;
             let values = [counts.delivered, counts.bounced, waiting(counts), other];
             values.map(|value| value as f64).to_vec()
         });

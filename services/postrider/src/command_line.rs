@@ -7,7 +7,7 @@ mod mentions;
 mod parse;
 
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -17,11 +17,15 @@ use cli::print::{EXIT_REFUSED, Failure, print, print_unescaped};
 use runtime::Tasks;
 use telemetry::Telemetry;
 
+use crate::backup::restore;
 use crate::config::{Config, keys, reference};
 use crate::local::Playground;
 use crate::serve::health_port;
 use crate::serve::health_port::Observed;
-use crate::{demo, doctor, init, serve, unread};
+use crate::{backup, demo, doctor, init, serve, unread};
+
+/// The configuration that `init` writes.
+const SERVER_CONFIG: &str = "/etc/postrider/postrider.toml";
 
 /// Self-hosted, high-volume email sending.
 #[derive(Debug, Parser)]
@@ -32,7 +36,8 @@ use crate::{demo, doctor, init, serve, unread};
     arg_required_else_help = true
 )]
 struct Cli {
-    /// Configuration file (TOML, or JSON). Variables such as POSTRIDER__INGEST__LISTEN override it.
+    /// Configuration file (TOML, or JSON). Variables such as POSTRIDER__INGEST__LISTEN override it. Default for
+    /// doctor, backup, unread and --check-config: /etc/postrider/postrider.toml, if it exists.
     #[arg(long, short, global = true, env = "POSTRIDER_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
 
@@ -54,8 +59,19 @@ enum Verb {
     Service(Service),
     #[command(flatten)]
     Client(Box<Client>),
+    #[command(flatten)]
+    Tool(Tool),
+}
+
+/// The commands that look after an installation, on its machine.
+#[derive(Debug, Subcommand)]
+enum Tool {
     /// Check everything that a service needs. Says what to correct. Run it on the machine of the service.
     Doctor(doctor::DoctorArgs),
+    /// Write a backup while mail flows. It has the configuration, secrets, records and message log, but no waiting mail.
+    Backup(backup::BackupArgs),
+    /// Set up an empty machine from a backup. With --config, only fill the empty servers that it names.
+    Restore(restore::RestoreArgs),
 }
 
 /// The commands that read the configuration. Most run until they get a signal.
@@ -116,10 +132,17 @@ impl Service {
     }
 }
 
+/// Fails if the certificate or the secret cannot be used. A restart would not help, so this counts as a fault of the
+/// configuration.
+fn check_files(config: &Config) -> anyhow::Result<()> {
+    ingest::check_certificate(&config.ingest)?;
+    config.domains.sealer().map(drop)
+}
+
 /// The commands that do not read the configuration.
 #[derive(Debug, Subcommand)]
 enum Client {
-    /// Set up this machine: write the configuration, secrets and systemd units.
+    /// Set up this machine. Writes the configuration, starts Postrider, and prints the DNS records.
     Init(Box<init::InitArgs>),
     #[command(flatten)]
     Api(Box<cli::Command>),
@@ -164,34 +187,58 @@ pub fn main_with(additions: Additions) -> ExitCode {
 }
 
 async fn run(cli: Cli, additions: Additions) -> anyhow::Result<ExitCode> {
-    let doctor_args = match &cli.verb {
-        Verb::Doctor(args) if !cli.check_config => Some(args.clone()),
-        _ => None,
-    };
-    let service = match cli.verb {
-        Verb::Client(client) if !cli.check_config => return run_client(&client).await,
-        Verb::Client(_) | Verb::Doctor(_) => None,
-        Verb::Service(service) => Some(service),
-    };
-    let loaded =
-        runtime::check_environment(&keys()).and_then(|()| Config::load(cli.config.as_deref()));
-    let config = match loaded {
-        Ok(config) => config,
-        Err(error) => return Ok(refuse(&error)),
-    };
-    if let Some(args) = doctor_args {
-        return doctor::run(&config, &args).await;
-    }
-    match service {
-        Some(service) if !cli.check_config => run_service(service, config, additions).await?,
-        checked => {
-            if let Some(Err(error)) = checked.map(|service| service.check(&config)) {
-                return Ok(refuse(&error));
-            }
-            print("the configuration is valid")?;
+    match &cli.verb {
+        Verb::Client(client) if !cli.check_config => return run_client(client).await,
+        Verb::Tool(Tool::Restore(args))
+            if cli.config.is_none() && args.only.is_none() && !cli.check_config =>
+        {
+            return restore::onto_machine(args).await;
         }
+        Verb::Client(_) | Verb::Tool(_) | Verb::Service(_) => {}
+    }
+    let file = config_file(&cli);
+    let config =
+        match runtime::check_environment(&keys()).and_then(|()| Config::load(file.as_deref())) {
+            Ok(config) => config,
+            Err(error) => return Ok(refuse(&error)),
+        };
+    let checked = match &cli.verb {
+        Verb::Service(service) if cli.check_config => service.check(&config),
+        Verb::Service(service @ Service::All(args)) if !args.embedded => {
+            service.check(&config).and_then(|()| check_files(&config))
+        }
+        Verb::Client(_) | Verb::Tool(_) | Verb::Service(_) => Ok(()),
+    };
+    if let Err(error) = checked {
+        return Ok(refuse(&format!("{error:#}")));
+    }
+    match cli.verb {
+        Verb::Tool(tool) if !cli.check_config => {
+            return run_tool(&tool, &config, file.as_deref()).await;
+        }
+        Verb::Service(service) if !cli.check_config => {
+            run_service(service, config, additions).await?
+        }
+        Verb::Client(_) | Verb::Tool(_) | Verb::Service(_) => print("the configuration is valid")?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The file that is named, or else the server's. A service never takes that by itself: a trial would join the real queue.
+fn config_file(cli: &Cli) -> Option<PathBuf> {
+    let looks_after_server =
+        cli.check_config || matches!(cli.verb, Verb::Tool(_) | Verb::Service(Service::Unread));
+    let of_server =
+        Some(PathBuf::from(SERVER_CONFIG)).filter(|file| looks_after_server && file.exists());
+    cli.config.clone().or(of_server)
+}
+
+async fn run_tool(tool: &Tool, config: &Config, file: Option<&Path>) -> anyhow::Result<ExitCode> {
+    match tool {
+        Tool::Doctor(args) => doctor::run(config, args).await,
+        Tool::Backup(args) => backup::run(config, file, args).await,
+        Tool::Restore(args) => restore::into_servers(config, args).await,
+    }
 }
 
 /// Prints the errors in the configuration, and returns exit code 2.

@@ -1,5 +1,6 @@
 //! The configuration file: a section for each service and each thing they share.
 
+mod backup;
 mod domains;
 mod health;
 mod log;
@@ -19,6 +20,7 @@ use runtime::ConfigError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::backup::{Backup, RawBackup};
 pub use self::domains::{Domains, RawDomains};
 pub use self::health::{HealthPort, RawHealthPort};
 pub use self::log::{Log, RawLog};
@@ -47,6 +49,8 @@ pub struct RawConfig {
     pub redis: RawRedis,
     /// The database for search and statistics.
     pub message_log: RawMessageLog,
+    /// The daily backups.
+    pub backup: RawBackup,
     /// The domains that mail is sent from.
     pub domains: RawDomains,
     /// When addresses are suppressed.
@@ -84,6 +88,8 @@ pub struct Config {
     pub message_log: Option<::message_log::Settings>,
     /// That section as it is written, for [`Self::use_database`].
     raw_message_log: RawMessageLog,
+    /// The daily backups.
+    pub backup: Backup,
     /// The domains that mail is sent from.
     pub domains: Domains,
     /// When addresses are suppressed.
@@ -137,6 +143,11 @@ impl Config {
         Ok(())
     }
 
+    /// The URL of the message log's database. Empty if there is none.
+    pub(crate) fn database_url(&self) -> &str {
+        &self.raw_message_log.url
+    }
+
     /// The proxy's section, or an error that says what the proxy needs.
     pub(crate) fn required_egress(&self) -> anyhow::Result<&egress::config::Config> {
         let remedy = "egress.listen: the proxy needs an address; write \"0.0.0.0:1080\", and set \
@@ -157,6 +168,7 @@ impl TryFrom<RawConfig> for Config {
         let nats = keep(&mut faults, Nats::try_from(raw.nats));
         let redis = keep(&mut faults, Redis::try_from(raw.redis));
         let message_log = keep(&mut faults, raw.message_log.validate());
+        let backup = keep(&mut faults, Backup::try_from(raw.backup));
         let domains = keep(&mut faults, Domains::try_from(raw.domains));
         let suppression = keep(&mut faults, raw.suppression.try_into());
         let ingest = keep(&mut faults, raw.ingest.try_into());
@@ -175,6 +187,7 @@ impl TryFrom<RawConfig> for Config {
                 redis: redis?,
                 message_log: message_log?,
                 raw_message_log: raw.message_log,
+                backup: backup?,
                 domains: domains?,
                 suppression: suppression?,
                 ingest: ingest?,

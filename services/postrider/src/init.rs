@@ -1,26 +1,34 @@
-//! `postrider init`: writes the files of an installation on one machine, and prints what to do next.
+//! `postrider init`: writes the files of an installation on one machine, starts it, and prints its DNS records.
 //!
-//! Starts nothing, and does not use the network. Never replaces a secret. Replaces another file only with
+//! Never replaces a secret. Replaces another file only with
 //! `--overwrite`, because the operator may have edited it.
 
 mod answers;
+mod compose;
 mod database;
 mod files;
 mod machine;
 mod next_steps;
 mod plan;
+pub(crate) mod rebuild;
+mod start;
 mod units;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use cli::print::{print, print_stderr, refused};
 use model::{Domain, Endpoint};
 
 use self::answers::Answers;
+use self::files::File;
 use self::machine::Machine;
+pub(crate) use self::plan::ADMIN_KEY;
+use self::plan::Place;
+
+const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// Flags of `init`.
 #[derive(Debug, Args)]
@@ -37,6 +45,14 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<Ipv4Addr>,
 
+    /// Where the certificates for HTTPS and SMTP come from. Default: acme.
+    #[arg(long, value_enum, value_name = "WAY")]
+    https: Option<Https>,
+
+    /// The ACME directory of the certificate authority.
+    #[arg(long, value_name = "URL", default_value = LETS_ENCRYPT)]
+    acme_directory: String,
+
     /// Send all mail through this relay, such as smtp.example.com:587. Use it if outgoing port 25 is blocked.
     #[arg(long, value_name = "HOST:PORT")]
     relay: Option<Endpoint>,
@@ -49,13 +65,20 @@ pub(crate) struct InitArgs {
     #[arg(long, conflicts_with = "postgres_url_file")]
     no_message_log: bool,
 
-    /// The user that the services run as. It must exist.
-    #[arg(long, value_name = "USER", default_value = "postrider")]
-    user: String,
+    /// Write a file for Docker Compose instead of systemd units, and start nothing.
+    #[arg(long, conflicts_with_all = ["postgres_url_file", "no_message_log"])]
+    compose: bool,
+
+    /// Only write the files. Run init again without this flag to finish.
+    #[arg(long)]
+    no_start: bool,
 
     /// Replace configuration files and units that differ. Secrets are never replaced.
     #[arg(long)]
     overwrite: bool,
+
+    #[command(flatten)]
+    units: Units,
 
     #[command(flatten)]
     ports: Ports,
@@ -64,10 +87,41 @@ pub(crate) struct InitArgs {
     directories: Directories,
 }
 
+/// The source of the certificates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Https {
+    /// Let's Encrypt, whose terms you accept with this.
+    Acme,
+    /// Your own files.
+    Own,
+    /// Your own files, and your own proxy on port 443.
+    Proxy,
+}
+
+/// The flags of the systemd units.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Units {
+    /// The user that the services run as. It must exist.
+    #[arg(long, value_name = "USER", default_value = "postrider")]
+    user: String,
+
+    /// The directory for the systemd units.
+    #[arg(long, value_name = "DIR", default_value = "/etc/systemd/system")]
+    unit_dir: PathBuf,
+}
+
 /// Where the services listen.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Ports")]
 struct Ports {
+    /// Where the API, the console and links are served to the public. Browsers and authorities use port 443.
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:443")]
+    https_listen: SocketAddr,
+
+    /// Where commands on this machine reach the API.
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:50051")]
+    api_listen: SocketAddr,
+
     /// Where your applications submit mail by SMTP, with STARTTLS and a password.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:587")]
     smtp_listen: SocketAddr,
@@ -97,9 +151,9 @@ struct Directories {
     #[arg(long, value_name = "DIR", default_value = "/var/lib/postrider")]
     data_dir: PathBuf,
 
-    /// The directory for the systemd units.
-    #[arg(long, value_name = "DIR", default_value = "/etc/systemd/system")]
-    unit_dir: PathBuf,
+    /// The directory for the daily backups.
+    #[arg(long, value_name = "DIR", default_value = "/var/backups/postrider")]
+    backup_dir: PathBuf,
 }
 
 /// A problem that the operator can correct with another flag or answer. The text names the remedy.
@@ -114,30 +168,62 @@ impl std::fmt::Display for Refusal {
 
 impl std::error::Error for Refusal {}
 
-/// Exit codes: 0 done, 1 a file cannot be read or written, 2 refused before any file was written.
+/// Exit codes: 0 done, 1 a file cannot be written or a service does not start, 2 refused before any file was written.
 pub(crate) fn run(args: &InitArgs) -> anyhow::Result<ExitCode> {
-    match install(args) {
-        Ok(()) => Ok(ExitCode::SUCCESS),
-        Err(error) if error.is::<Refusal>() => Err(refused(error)),
-        Err(error) => Err(error),
+    let installed = Answers::collect(args).and_then(|answers| match args.compose {
+        true => with_compose(args, &answers),
+        false => with_systemd(args, &answers),
+    });
+    installed.map(|()| ExitCode::SUCCESS).map_err(with_exit_code)
+}
+
+fn with_exit_code(error: anyhow::Error) -> anyhow::Error {
+    match error.is::<Refusal>() {
+        true => refused(error),
+        false => error,
     }
 }
 
-fn install(args: &InitArgs) -> anyhow::Result<()> {
-    let answers = Answers::collect(args)?;
-    let machine = Machine::inspect(args, answers.ip)?;
+fn with_systemd(args: &InitArgs, answers: &Answers) -> anyhow::Result<()> {
+    let machine = Machine::inspect(args)?;
     machine.create_directories()?;
-    let files = plan::files(&answers, &args.ports, &machine)?;
-    if !args.overwrite {
-        files::refuse_changes(&files)?;
+    let files = plan::files(answers, args, &machine.place, |passwords| {
+        units::wiring(answers, args, &machine, passwords)
+    })?;
+    write(args, &files)?;
+    for warning in machine.warnings(answers, &args.ports, &files) {
+        print_stderr(format!("warning: {warning}"));
     }
-    for file in &files {
+    if !args.no_start {
+        start::services(&files)?;
+    }
+    print(next_steps::records(answers))?;
+    if args.no_start {
+        return print("Then run init again, without --no-start.");
+    }
+    start::first_tenant(answers, &machine)?;
+    print(next_steps::after_start(answers, &machine.place))
+}
+
+fn with_compose(args: &InitArgs, answers: &Answers) -> anyhow::Result<()> {
+    let place =
+        Place::new(&args.directories.config_dir, &args.directories.backup_dir, compose::UID)?;
+    place.create_directories()?;
+    let files = plan::files(answers, args, &place, |passwords| {
+        compose::wiring(answers, args, &place, passwords)
+    })?;
+    write(args, &files)?;
+    print(next_steps::records(answers))?;
+    print(next_steps::for_compose(answers, &place))
+}
+
+fn write(args: &InitArgs, files: &[File]) -> anyhow::Result<()> {
+    if !args.overwrite {
+        files::refuse_changes(files)?;
+    }
+    for file in files {
         let action = file.write()?;
         print(format!("{action:<9} {}", file.path.display()))?;
-    }
-    print(next_steps::text(&answers, &machine, &files))?;
-    for warning in machine.warnings(answers.ip, &args.ports, &files) {
-        print_stderr(format!("warning: {warning}"));
     }
     Ok(())
 }

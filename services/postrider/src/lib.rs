@@ -8,6 +8,7 @@
     reason = "they panic once nobody reads on; `print` does not"
 )]
 
+mod backup;
 mod command_line;
 pub mod config;
 pub mod demo;

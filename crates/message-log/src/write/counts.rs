@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use jiff::civil::Date;
 use model::Tenant;
-use tokio_postgres::Transaction;
+use tokio_postgres::GenericClient;
 
 use crate::text::{DAY, HOUR, day_of, start_of};
 use crate::{LogError, Mail, OTHER_PROVIDERS, State};
@@ -70,7 +70,7 @@ impl Changes {
         }
     }
 
-    pub(super) async fn store(&self, transaction: &Transaction<'_>) -> Result<(), LogError> {
+    pub(super) async fn store(&self, transaction: &impl GenericClient) -> Result<(), LogError> {
         let mut keys = KeyColumns::default();
         let (mut measures, mut details, mut amounts) = (vec![], vec![], vec![]);
         for ((tenant, hour, series, provider, source), changes) in &self.amounts {

@@ -37,6 +37,7 @@ pub(crate) fn stream(settings: &Settings) -> Config {
         discard: DiscardPolicy::Old,
         storage: StorageType::File,
         num_replicas: settings.replicas,
+        allow_direct: true,
         ..Config::default()
     }
 }

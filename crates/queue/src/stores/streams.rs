@@ -130,8 +130,23 @@ pub(crate) async fn set_up(
             }
         }
     }
+    set_up_assets(jetstream, settings, |_| true).await
+}
+
+/// The names of all streams outside the lanes.
+pub(super) fn asset_names(settings: &Settings) -> Vec<String> {
+    assets(settings).iter().map(Asset::stream_name).collect()
+}
+
+/// Creates or updates the streams outside the lanes whose names are `wanted`.
+pub(super) async fn set_up_assets(
+    jetstream: &jetstream::Context,
+    settings: &Settings,
+    wanted: fn(&str) -> bool,
+) -> Result<(), SetupError> {
     for asset in assets(settings) {
         match asset {
+            _ if !wanted(&asset.stream_name()) => {}
             Asset::Stream(config, age) => ensure_stream(jetstream, *config, age).await?,
             Asset::Bucket(bucket, max_age, age) => {
                 ensure_bucket(jetstream, bucket, max_age, age, settings).await?
@@ -257,7 +272,7 @@ async fn ensure_stream(
 
 /// The configuration of a stream, or `None` if it does not exist. An unavailable stream is an
 /// error: if it counted as missing, the caller could reduce its replicas.
-async fn config_of(
+pub(super) async fn config_of(
     jetstream: &jetstream::Context,
     stream: &str,
 ) -> Result<Option<Config>, SetupError> {
@@ -288,14 +303,12 @@ fn check_replicas(what: &str, existing: usize, wanted: usize) -> Result<(), Setu
 /// Fails if a lane that is no longer configured still contains mail. No worker would pull it.
 async fn check_orphans(jetstream: &jetstream::Context, lanes: &LaneMap) -> Result<(), SetupError> {
     let known: HashSet<String> = lanes.lanes().flat_map(lane_streams).collect();
-    let prefixes = ["T-", "B-", "DT-", "DB-"];
     let mut streams = jetstream.streams();
     while let Some(stream) = streams.next().await {
         let asset = |problem| SetupError::Asset { what: "the list of streams".to_owned(), problem };
         let stream = stream.map_err(|error| asset(error.to_string()))?;
         let (name, messages) = (stream.config.name, stream.state.messages);
-        let is_lane = prefixes.iter().any(|prefix| name.starts_with(prefix));
-        if is_lane && messages > 0 && !known.contains(&name) {
+        if is_lane(&name) && messages > 0 && !known.contains(&name) {
             return Err(SetupError::OrphanedLane { stream: name, messages });
         }
     }
@@ -308,7 +321,7 @@ pub(crate) async fn missing(
     lanes: &LaneMap,
     settings: &Settings,
 ) -> Result<BTreeSet<String>, SetupError> {
-    let others = assets(settings).into_iter().map(|asset| asset.stream_name());
+    let others = asset_names(settings);
     let lanes = lanes.lanes().flat_map(lane_streams);
     let mut missing: BTreeSet<String> = lanes.chain(others).collect();
     let mut names = jetstream.stream_names();
@@ -332,6 +345,11 @@ pub(crate) async fn has_one_lane(
     }
     let second = Lane::hashed(1).stream(Class::Bulk, Stage::Ready);
     Ok(Some(config_of(jetstream, &second).await?.is_none()))
+}
+
+/// Whether the stream with this name belongs to a lane.
+pub(super) fn is_lane(name: &str) -> bool {
+    ["T-", "B-", "DT-", "DB-"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 fn lane_streams(lane: &Lane) -> Vec<String> {

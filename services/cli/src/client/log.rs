@@ -7,7 +7,7 @@ pub(crate) mod usage;
 use std::process::ExitCode;
 
 use api::json::{short, to_json};
-use api::v1::{BounceClass, Class, LogEntry, LogStatus, SearchRequest};
+use api::v1::{BounceClass, Class, JobState, LogEntry, LogStatus, SearchRequest};
 use clap::Args;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -47,7 +47,7 @@ pub struct LogArgs {
     message_id: Option<String>,
 
     /// Only mail with this status: accepted, queued, deferred, delivered, bounced, bounced_late, expired, quarantined,
-    /// cancelled, suppressed, complained, unsubscribed, opened or clicked. Separate several with commas.
+    /// cancelled, suppressed, unknown, complained, unsubscribed, opened or clicked. Separate several with commas.
     #[arg(long, value_parser = status, value_delimiter = ',')]
     status: Vec<LogStatus>,
 
@@ -211,7 +211,12 @@ fn table(entries: &[LogEntry]) -> Table {
             Cell::new(entry.message.as_ref().map_or("", |it| &it.subject)),
         ]);
         let event = entry.state_event.as_ref();
-        let details = event.map(|event| event_details(event, &zone));
+        let details = match entry.state() {
+            JobState::Unknown => {
+                Some("may have been sent: it was waiting when the backup was taken".to_owned())
+            }
+            _ => event.map(|event| event_details(event, &zone)),
+        };
         table.note(Prose(""), &details.unwrap_or_default());
         let reactions = [
             (entry.opens > 0, "opened"),

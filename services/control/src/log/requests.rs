@@ -237,6 +237,7 @@ fn status(number: i32) -> Option<Status> {
         LogStatus::Quarantined => Status::Quarantined,
         LogStatus::Cancelled => Status::Cancelled,
         LogStatus::Suppressed => Status::Suppressed,
+        LogStatus::Unknown => Status::Unknown,
         LogStatus::Complained => Status::Complained,
         LogStatus::Unsubscribed => Status::Unsubscribed,
         LogStatus::Opened => Status::Opened,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::v1::{Event, GetResponse, JobStatus};
+use api::v1::{Event, GetResponse, JobState, JobStatus};
 use message_log::{Mail, MessageLog, State};
 use model::{JobId, MessageId, Tenant};
 use prost::Message as _;
@@ -89,7 +89,15 @@ impl MessagesService {
                 events.extend(new);
             }
             events.sort_by_key(|event| event.occurred_at.map(|at| (at.seconds, at.nanos)));
-            status_of(mail.job, events)
+            let status = status_of(mail.job, events);
+            // No event stands for this state.
+            let is_waiting = matches!(status.state(), JobState::Queued | JobState::Deferred);
+            match is_waiting && mail.outcome.state == State::Unknown {
+                true => {
+                    JobStatus { state: JobState::Unknown.into(), next_attempt_at: None, ..status }
+                }
+                false => status,
+            }
         };
         Ok(mail.iter().map(status).collect())
     }

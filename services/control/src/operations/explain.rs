@@ -420,6 +420,7 @@ impl Case<'_> {
             JobState::Quarantined => {
                 "it was quarantined, because it was damaged or crashed workers"
             }
+            JobState::Unknown => "it may have been sent before the installation was restored",
             JobState::Cancelled => "it was cancelled",
             JobState::Suppressed => "its recipient is on the suppression list",
             JobState::Unspecified | JobState::Queued | JobState::Deferred => "it has ended",

@@ -15,7 +15,7 @@ const COMMAND_INDENT: usize = 20;
 
 /// The groups that follow [`cli::GROUPS`] in `postrider --help`.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Set up", &["init", "doctor", "config-reference", "completions"]),
+    ("Set up", &["init", "doctor", "backup", "restore", "config-reference", "completions"]),
     (
         "Run services",
         &["all", "ingest", "delivery", "feedback", "events-service", "console", "egress"],

@@ -54,7 +54,7 @@ pub struct Domains {
     /// How often each domain's records are checked.
     pub check_interval: Duration,
     /// The file with the secret.
-    secret_file: Option<PathBuf>,
+    pub(crate) secret_file: Option<PathBuf>,
     sealer: Option<Arc<Sealer>>,
 }
 

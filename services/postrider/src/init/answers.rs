@@ -6,10 +6,11 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 
 use anyhow::{Context as _, bail, ensure};
+use clap::ValueEnum;
 use model::{Domain, Endpoint};
 
 use super::machine::{is_public, outgoing_address};
-use super::{InitArgs, Refusal};
+use super::{Https, InitArgs, Refusal};
 
 /// The names and the address of an installation.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub(super) struct Answers {
     pub(super) hostname: Domain,
     /// The address that receivers see.
     pub(super) ip: Ipv4Addr,
+    /// The source of the certificates.
+    pub(super) https: Https,
     /// The relay for all mail.
     pub(super) relay: Option<Endpoint>,
 }
@@ -35,6 +38,14 @@ impl FromStr for RelayAnswer {
     }
 }
 
+impl FromStr for Https {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        <Self as ValueEnum>::from_str(text, true).map_err(|_| "must be acme, own or proxy")
+    }
+}
+
 impl Answers {
     /// Takes the answers from the flags. On a terminal, asks for the missing ones.
     pub(super) fn collect(args: &InitArgs) -> anyhow::Result<Self> {
@@ -47,7 +58,7 @@ impl Answers {
     }
 
     /// The domain of the envelope sender, as `domain add` chooses it.
-    pub(super) fn return_path(&self) -> String {
+    fn return_path(&self) -> String {
         format!("bounces.{}", self.domain)
     }
 
@@ -57,6 +68,7 @@ impl Answers {
                 domain: domain.clone(),
                 hostname: hostname.clone(),
                 ip,
+                https: args.https.unwrap_or(Https::Acme),
                 relay: args.relay.clone(),
             });
         }
@@ -98,6 +110,14 @@ impl Answers {
             }
         };
         // Whoever gives every answer as a flag expects no question.
+        let https = match args.https.is_some() || Self::from_flags(args).is_ok() {
+            true => args.https.unwrap_or(Https::Acme),
+            false => {
+                let question =
+                    "Certificates: acme (from Let's Encrypt, whose terms you accept), own or proxy";
+                ask(question, Some("acme".to_owned()), input, output)?
+            }
+        };
         let relay = match args.relay.is_some() || Self::from_flags(args).is_ok() {
             true => args.relay.clone(),
             false => {
@@ -105,7 +125,7 @@ impl Answers {
                 ask::<RelayAnswer>(question, Some("none".to_owned()), input, output)?.0
             }
         };
-        Ok(Self { domain, hostname, ip, relay })
+        Ok(Self { domain, hostname, ip, https, relay })
     }
 
     fn check(&self) -> anyhow::Result<()> {
@@ -172,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_wrong_answer_is_asked_again_and_an_empty_one_takes_the_default() {
-        let mut input = "shop\n\nshop.example\n\n192.0.2\n192.0.2.10\n\n".as_bytes();
+        let mut input = "shop\n\nshop.example\n\n192.0.2\n192.0.2.10\n\n\n".as_bytes();
         let mut output = Vec::new();
         let answers = Answers::ask(&args(""), &mut input, &mut output).unwrap();
         let flags = args("--domain shop.example --hostname mail.shop.example --ip 192.0.2.10");

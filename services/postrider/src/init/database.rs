@@ -27,6 +27,11 @@ impl Database {
             let url = files::read(file)?.ok_or(Refusal(missing))?;
             return Ok(Self::Existing(url));
         }
+        Self::own(dir, uid)
+    }
+
+    /// Uses the installed PostgreSQL for the user `uid`, in `dir`.
+    pub(super) fn own(dir: &Path, uid: u32) -> anyhow::Result<Self> {
         if uid == 0 {
             let reason = "PostgreSQL does not run as root; name another --user";
             return Ok(Self::Missing(Some(reason.to_owned())));

@@ -34,6 +34,11 @@ impl File {
         Ok(Self { existing: read(&path)?, text: text.trim().to_owned(), path, access })
     }
 
+    /// A file that is written whatever it contains now.
+    pub(super) fn fresh(path: PathBuf, access: Access, text: &str) -> Self {
+        Self { existing: None, text: text.trim().to_owned(), path, access }
+    }
+
     /// A file that keeps its content. It gets `initial` only if it has none.
     pub(super) fn secret(path: PathBuf, access: Access, initial: &str) -> anyhow::Result<Self> {
         let mut file = Self::new(path, access, initial)?;
@@ -59,7 +64,7 @@ impl File {
             (false, true) => "replaced",
             (false, false) => return Ok("kept"),
         };
-        self.write_atomically().with_context(|| format!("write {}", self.path.display()))?;
+        write_atomically(&self.path, self.access, format!("{}\n", self.text).as_bytes())?;
         Ok(action)
     }
 
@@ -77,13 +82,15 @@ impl File {
         };
         Some(format!("{problem} read {path}; run: {chown}sudo chmod 600 {path}"))
     }
+}
 
-    /// The file appears complete and with its final owner, or not at all.
-    fn write_atomically(&self) -> std::io::Result<()> {
-        let dir = self.path.parent().unwrap_or(Path::new("/"));
+/// The file appears complete and with its final owner, or not at all.
+pub(super) fn write_atomically(path: &Path, access: Access, content: &[u8]) -> anyhow::Result<()> {
+    let write = || {
+        let dir = path.parent().unwrap_or(Path::new("/"));
         let mut temporary = tempfile::NamedTempFile::new_in(dir)?;
-        writeln!(temporary, "{}", self.text)?;
-        let (mode, owner) = match self.access {
+        temporary.write_all(content)?;
+        let (mode, owner) = match access {
             Access::Operator => (0o600, None),
             Access::Service(uid) => (0o600, Some(uid)),
             Access::Everybody => (0o644, None),
@@ -92,9 +99,10 @@ impl File {
         fchown(file, owner, None)?;
         file.set_permissions(Permissions::from_mode(mode))?;
         file.sync_all()?;
-        temporary.persist(&self.path)?;
+        temporary.persist(path)?;
         std::fs::File::open(dir)?.sync_all()
-    }
+    };
+    write().with_context(|| format!("write {}", path.display()))
 }
 
 /// Refuses a plan that would replace the content of a file.

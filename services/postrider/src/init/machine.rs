@@ -10,57 +10,62 @@ use anyhow::{Context as _, ensure};
 use rustix::fs::Mode;
 use rustix::process::{geteuid, umask};
 
+use super::answers::Answers;
 use super::database::Database;
 use super::files::File;
-use super::{InitArgs, Ports, Refusal};
+use super::plan::Place;
+use super::{Directories, Https, InitArgs, Ports, Refusal, Units};
 use crate::local::programs::{self, Search};
 use crate::local::{disk, redis};
 
-const POSTGRES_DIR: &str = "postgres";
+pub(super) const POSTGRES_DIR: &str = "postgres";
 
 /// This machine. All paths are absolute, and need no quoting in a unit, a URL or a configuration file.
 pub(super) struct Machine {
-    pub(super) config_dir: PathBuf,
+    pub(super) place: Place,
     pub(super) unit_dir: PathBuf,
     data_dir: PathBuf,
     pub(super) postrider: PathBuf,
     pub(super) nats_server: PathBuf,
     pub(super) redis_server: PathBuf,
     pub(super) database: Database,
-    /// The user of the services, by name and by id.
+    /// The user of the services.
     pub(super) user: String,
-    pub(super) uid: u32,
-    /// The local address that mail leaves from. Behind NAT it is not the public address.
-    pub(super) source_address: Option<Ipv4Addr>,
 }
 
 impl Machine {
     /// Looks up the user and the programs. Changes nothing.
-    pub(super) fn inspect(args: &InitArgs, public: Ipv4Addr) -> anyhow::Result<Self> {
-        let directories = &args.directories;
+    pub(super) fn inspect(args: &InitArgs) -> anyhow::Result<Self> {
+        let Directories { config_dir, data_dir, backup_dir } = &args.directories;
+        let place = Place::new(config_dir, backup_dir, uid_of(&args.units.user)?)?;
+        let data_dir = plain_path("--data-dir", data_dir)?;
+        let database = Database::choose(args, &data_dir.join(POSTGRES_DIR), place.uid)?;
+        Self::new(&args.units, place, data_dir, database)
+    }
+
+    pub(super) fn new(
+        units: &Units,
+        place: Place,
+        data_dir: PathBuf,
+        database: Database,
+    ) -> anyhow::Result<Self> {
         let postrider = std::env::current_exe().context("find this program")?;
         let not_found = |error| Refusal(format!("{error:#}"));
         let nats_server = programs::nats_server(Search::Installed).map_err(not_found)?;
         let redis_server = programs::redis_server(Search::Installed).map_err(not_found)?;
-        let is_local = UdpSocket::bind((public, 0)).is_ok();
-        let data_dir = plain_path("--data-dir", &directories.data_dir)?;
-        let uid = uid_of(&args.user)?;
-        let database = Database::choose(args, &data_dir.join(POSTGRES_DIR), uid)?;
         if let Database::Own { programs, .. } = &database {
             plain_path("postgres", programs)?;
         }
         database.url()?;
         let machine = Self {
-            config_dir: plain_path("--config-dir", &directories.config_dir)?,
-            unit_dir: plain_path("--unit-dir", &directories.unit_dir)?,
+            place,
+            unit_dir: plain_path("--unit-dir", &units.unit_dir)?,
             data_dir,
             database,
             postrider: plain_path("postrider", &postrider)?,
             nats_server: plain_path("nats-server", &nats_server)?,
             redis_server: plain_path("redis-server", &redis_server)?,
-            user: args.user.clone(),
-            uid,
-            source_address: is_local.then_some(public).or_else(outgoing_address),
+            user: units.user.clone(),
         };
         redis::url(&machine.redis_dir())
             .map_err(|error| Refusal(format!("--data-dir: {error}")))?;
@@ -69,7 +74,7 @@ impl Machine {
             std::fs::read_dir(machine.nats_dir()).is_ok_and(|mut dir| dir.next().is_none());
         if !is_empty && let Ok(existing) = std::fs::metadata(machine.nats_dir()) {
             ensure!(
-                existing.uid() == machine.uid,
+                existing.uid() == machine.place.uid,
                 Refusal(format!(
                     "--user: {} belongs to the user {}, not to {}; name that user, or choose another --data-dir",
                     machine.nats_dir().display(),
@@ -94,28 +99,16 @@ impl Machine {
         matches!(self.database, Database::Own { .. }).then(|| self.data_dir.join(POSTGRES_DIR))
     }
 
-    pub(super) fn config_file(&self, name: &str) -> PathBuf {
-        self.config_dir.join(name)
-    }
-
     /// Creates the missing directories. The user of the services owns only those of the servers, so it cannot
     /// replace a file that root reads or writes.
     pub(super) fn create_directories(&self) -> anyhow::Result<()> {
-        // The services must be able to enter every new directory, and nobody else may write to it.
-        umask(Mode::WGRP | Mode::WOTH);
-        for (flag, dir) in [
-            ("--config-dir", &self.config_dir),
-            ("--unit-dir", &self.unit_dir),
-            ("--data-dir", &self.data_dir),
-        ] {
-            std::fs::create_dir_all(dir)
-                .with_context(|| format!("create {} (this needs sudo)", dir.display()))?;
-            refuse_shared(flag, dir)?;
-        }
+        self.place.create_directories()?;
+        create_unshared("--unit-dir", &self.unit_dir)?;
+        create_unshared("--data-dir", &self.data_dir)?;
         let servers = [self.nats_dir(), self.redis_dir()];
         for dir in servers.into_iter().chain(self.postgres_dir()) {
             disk::private(&dir)?;
-            chown(&dir, Some(self.uid), None).with_context(|| {
+            chown(&dir, Some(self.place.uid), None).with_context(|| {
                 format!("give {} to {} (this needs sudo)", dir.display(), self.user)
             })?;
         }
@@ -123,7 +116,8 @@ impl Machine {
     }
 
     /// Problems that will keep the services from starting, or mail from arriving.
-    pub(super) fn warnings(&self, public: Ipv4Addr, ports: &Ports, files: &[File]) -> Vec<String> {
+    pub(super) fn warnings(&self, answers: &Answers, ports: &Ports, files: &[File]) -> Vec<String> {
+        let public = answers.ip;
         let mut warnings = Vec::from_iter(self.database.warning());
         if !is_public(public) {
             warnings.push(format!(
@@ -131,7 +125,8 @@ impl Machine {
                  give that one with --ip"
             ));
         }
-        warnings.extend(hidden_warning("--config-dir", &self.config_dir));
+        warnings.extend(hidden_warning("--config-dir", &self.place.config_dir));
+        warnings.extend(hidden_warning("--backup-dir", &self.place.backup_dir));
         warnings.extend(hidden_warning("--data-dir", &self.data_dir));
         for program in [&self.postrider, &self.nats_server, &self.redis_server] {
             if program.starts_with("/home") || program.starts_with("/root") {
@@ -145,16 +140,19 @@ impl Machine {
         warnings.extend(files.iter().filter_map(File::access_warning));
         // Later runs would find the installation's own services on these ports.
         if files.iter().all(File::is_new) {
-            warnings.extend(ports_in_use(ports));
+            warnings.extend(ports_in_use(ports, answers.https));
         }
         warnings
     }
 }
 
-/// Refuses a directory that another user can write to. That user could plant a key, or a symbolic link that makes root
-/// give away a file.
-fn refuse_shared(flag: &str, dir: &Path) -> anyhow::Result<()> {
+/// Creates a directory, and refuses one that another user can write to. That user could plant a key, or a symbolic link
+/// that makes root give away a file.
+pub(super) fn create_unshared(flag: &str, dir: &Path) -> anyhow::Result<()> {
     let name = dir.display();
+    // The services must be able to enter every new directory.
+    umask(Mode::WGRP | Mode::WOTH);
+    std::fs::create_dir_all(dir).with_context(|| format!("create {name} (this needs sudo)"))?;
     let found = std::fs::metadata(dir).with_context(|| format!("inspect {name}"))?;
     ensure!(
         [0, geteuid().as_raw()].contains(&found.uid()) && found.mode() & 0o022 == 0,
@@ -166,15 +164,17 @@ fn refuse_shared(flag: &str, dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn ports_in_use(ports: &Ports) -> impl Iterator<Item = String> {
+fn ports_in_use(ports: &Ports, https: Https) -> impl Iterator<Item = String> {
     let loopback = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let wanted = [
+        ("--api-listen", ports.api_listen),
         ("--smtp-listen", ports.smtp_listen),
         ("--feedback-listen", ports.feedback_listen),
         ("--nats-port", loopback(ports.nats_port)),
         ("--nats-monitor-port", loopback(ports.nats_monitor_port)),
     ];
-    wanted.into_iter().filter_map(|(flag, address)| {
+    let public = (https != Https::Proxy).then_some(("--https proxy", ports.https_listen));
+    wanted.into_iter().chain(public).filter_map(|(flag, address)| {
         let error = TcpListener::bind(address).err()?;
         (error.kind() == ErrorKind::AddrInUse).then(|| {
             format!(
@@ -196,7 +196,7 @@ fn hidden_warning(flag: &str, dir: &Path) -> Option<String> {
 
 /// Makes `path` absolute. Refuses characters that have a meaning in one of the files. Keeps symbolic links: Debian's
 /// redis-server is one, and behaves differently under the name of its target.
-fn plain_path(name: &str, path: &Path) -> anyhow::Result<PathBuf> {
+pub(super) fn plain_path(name: &str, path: &Path) -> anyhow::Result<PathBuf> {
     let path = std::path::absolute(path).with_context(|| format!("{name}: resolve the path"))?;
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+".contains(c);
     ensure!(
@@ -209,7 +209,7 @@ fn plain_path(name: &str, path: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// The id of a user, given by name or by number. `id` also knows the users that are not in /etc/passwd.
-fn uid_of(user: &str) -> anyhow::Result<u32> {
+pub(super) fn uid_of(user: &str) -> anyhow::Result<u32> {
     if let Ok(uid) = user.parse() {
         return Ok(uid);
     }
@@ -221,6 +221,11 @@ fn uid_of(user: &str) -> anyhow::Result<u32> {
             "--user: the user {user:?} does not exist; create it with: sudo useradd --system {user}"
         ))
     })?)
+}
+
+/// The local address that mail leaves from. Behind NAT it is not the `public` address.
+pub(super) fn source_address(public: Ipv4Addr) -> Option<Ipv4Addr> {
+    UdpSocket::bind((public, 0)).is_ok().then_some(public).or_else(outgoing_address)
 }
 
 /// The local address of the default route. Sends no packet: the kernel only selects a route.

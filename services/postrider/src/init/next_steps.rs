@@ -1,66 +1,80 @@
-//! The text that `init` ends with: the DNS records, and the next three commands.
+//! The texts that `init` ends with: the DNS records of the machine, and the next commands.
 
+use super::Https;
 use super::answers::Answers;
-use super::files::File;
-use super::machine::Machine;
-use super::plan::{ADMIN_KEY, API_KEY, CONFIG, SECRET};
+use super::plan::{API_KEY, FIRST_TENANT, Place};
 
-pub(super) fn text(answers: &Answers, machine: &Machine, files: &[File]) -> String {
-    let Answers { domain, hostname, ip, relay } = answers;
-    let relay = relay.as_ref().map(|relay| {
-        let admin_key = machine.config_file(ADMIN_KEY);
-        format!(
-            "\n     POSTRIDER_API_KEY=$(sudo cat {}) postrider relay set main {relay} --all-mail \\\n       \
-             --username NAME --password-file FILE\n     \
-             (also publish the SPF and DKIM records that the relay's operator names)",
-            admin_key.display()
-        )
-    });
-    let start = match files.iter().any(File::differs) {
-        true => {
-            "sudo systemctl daemon-reload && sudo systemctl restart postrider-nats postrider-redis postrider\n     \
-             (before the first start: sudo systemctl enable --now postrider)"
-        }
-        false => "sudo systemctl enable --now postrider",
-    };
+/// The records of the machine. Those of the domain come from `domain add`.
+pub(super) fn records(answers: &Answers) -> String {
+    let (host, ip) = (answers.hostname.as_str(), answers.ip);
+    let width = host.len();
     format!(
         "
-Back up {secret}: your DKIM keys cannot be read without it.
+Ask your hosting company to set the reverse DNS name (PTR) of {ip} to {host}.
 
-Publish these DNS records:
+Publish these DNS records for this machine:
 
-{records}
-Ask your hosting company to set the reverse DNS name of the address:
-
-PTR   {ip}  {hostname}
-
-The DKIM and DMARC records come later: command 2 creates the key and prints them.
-
-Next:
-
-  1. {start}
-  2. export POSTRIDER_API_KEY=$(sudo cat {api_key})
-     postrider domain add {domain}{relay}
-  3. sudo -u {user} postrider doctor --config {config}",
-        secret = machine.config_file(SECRET).display(),
-        relay = relay.unwrap_or_default(),
-        records = records(answers),
-        api_key = machine.config_file(API_KEY).display(),
-        user = machine.user,
-        config = machine.config_file(CONFIG).display(),
+TYPE  {:width$}  VALUE
+A     {host}  {ip}
+TXT   {host}  v=spf1 ip4:{ip} -all
+",
+        "NAME"
     )
 }
 
-/// The records of the machine, and those of the first domain's return path.
-fn records(answers: &Answers) -> String {
-    let (host, path, ip) = (answers.hostname.as_str(), answers.return_path(), answers.ip);
-    let rows = [
-        ("TYPE", "NAME", "VALUE".to_owned()),
-        ("A", host, ip.to_string()),
-        ("TXT", host, format!("v=spf1 ip4:{ip} -all")),
-        ("MX", &path, format!("10 {host}")),
-        ("TXT", &path, format!("v=spf1 include:{host} -all")),
-    ];
-    let width = host.len().max(path.len());
-    rows.map(|(kind, name, value)| format!("{kind:<4}  {name:<width$}  {value}\n")).concat()
+pub(super) fn after_start(answers: &Answers, place: &Place) -> String {
+    format!("\nPostrider is running. {}", rest(answers, place, "sudo postrider"))
+}
+
+pub(super) fn for_compose(answers: &Answers, place: &Place) -> String {
+    format!(
+        "Start Postrider, and create the first API key and your domain. The last command prints more records:
+
+  cd {directory}
+  docker compose up --detach
+  alias postrider='docker compose exec --user root postrider /usr/local/bin/postrider'
+  postrider apply --file {first_tenant} --profile admin
+  postrider domain add {domain}
+
+{rest}",
+        directory = place.config_dir.display(),
+        first_tenant = place.file(FIRST_TENANT).display(),
+        domain = answers.domain,
+        rest = rest(answers, place, "postrider"),
+    )
+}
+
+/// The steps after the start. `program` is how the operator calls this one.
+fn rest(answers: &Answers, place: &Place, program: &str) -> String {
+    let Answers { domain, hostname, .. } = answers;
+    let own_certificate = format!(
+        "Copy your certificate and its key over {} and {}.",
+        place.file("certificate.pem").display(),
+        place.file("certificate.key").display()
+    );
+    let certificate = match answers.https {
+        Https::Acme => format!("It gets its certificate as soon as {hostname} is in DNS."),
+        Https::Own => own_certificate,
+        Https::Proxy => format!("{own_certificate}\nSet up your proxy as docs/https.md shows."),
+    };
+    let relay = answers.relay.as_ref().map(|relay| {
+        format!(
+            "\n  {program} relay set main {relay} --all-mail --username NAME --password-file FILE --profile admin\n    \
+             (also publish the SPF and DKIM records that the relay's operator names)"
+        )
+    });
+    format!(
+        "{certificate}
+
+Once the records are published, send a message, and check what is left to do:
+{relay}
+  {program} send --from you@{domain} --to ADDRESS --subject Hello --text Hello
+  {program} doctor
+
+The API and the console are at https://{hostname}. Your API key is in {api_key}.
+A backup is written to {backups} every day: copy it to another machine.",
+        relay = relay.unwrap_or_default(),
+        api_key = place.file(API_KEY).display(),
+        backups = place.backup_dir.display(),
+    )
 }

@@ -82,6 +82,13 @@ pub(crate) fn max_file_in(configuration: &str) -> Option<ByteSize> {
     bytes.parse().ok().map(ByteSize)
 }
 
+/// The directory of the server that a configuration file describes, if [`Standalone`] has written it.
+pub(crate) fn dir_in(configuration: &str) -> Option<PathBuf> {
+    let (_, rest) = configuration.split_once("store_dir: \"")?;
+    let (store, _) = rest.split_once('"')?;
+    store.strip_suffix(STORE).map(PathBuf::from)
+}
+
 /// A running nats-server.
 #[derive(Debug)]
 pub struct NatsServer {

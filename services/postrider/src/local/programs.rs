@@ -19,7 +19,7 @@ const POSTGRES_HOMES: [&str; 2] = ["/usr/lib/postgresql", "/usr"];
 pub(crate) enum Search {
     /// The tools of a checkout that contains the working directory or this program.
     Checkout,
-    /// The directory of this program. A system service must not depend on a checkout.
+    /// The directory of this program, and that of its package. A system service must not depend on a checkout.
     Installed,
 }
 
@@ -32,7 +32,12 @@ impl Search {
                 let folders = starts.iter().flatten().flat_map(|start| start.ancestors());
                 folders.map(|folder| folder.join(TOOLS)).collect()
             }
-            Self::Installed => Vec::from_iter(program.map(|program| program.with_file_name(""))),
+            Self::Installed => {
+                let own = program.as_deref().and_then(Path::parent);
+                let of_package =
+                    own.and_then(Path::parent).map(|prefix| prefix.join("lib/postrider"));
+                of_package.into_iter().chain(own.map(Path::to_owned)).collect()
+            }
         }
     }
 

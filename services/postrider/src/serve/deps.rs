@@ -45,6 +45,12 @@ pub(crate) async fn queue(
     if config.nats.is_lazy() {
         tracing::warn!("nats.sync is allow-lazy: a power cut can lose accepted mail");
     }
+    let backup = queue.backup();
+    if with_retries(shutdown, || backup.is_restoring()).await? {
+        bail!(
+            "a restore has not finished, so records are missing; wait for it, or run `postrider restore` again"
+        );
+    }
     let lanes = with_retries(shutdown, || config.nats.lanes_of(&queue)).await?;
     queue.set_hashed_lanes(lanes);
     with_retries(shutdown, || queue.set_up()).await?;
@@ -87,7 +93,7 @@ pub(crate) async fn queue_of_feedback(
 }
 
 /// Retries transient errors until the startup timeout.
-async fn with_retries<T, F, Trying>(shutdown: &Shutdown, attempt: F) -> anyhow::Result<T>
+pub(crate) async fn with_retries<T, F, Trying>(shutdown: &Shutdown, attempt: F) -> anyhow::Result<T>
 where
     F: Fn() -> Trying,
     Trying: Future<Output = Result<T, SetupError>>,

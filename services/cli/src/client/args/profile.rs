@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::Deserialize;
 
+/// The profiles that `postrider init` writes.
+const SERVER_FILE: &str = "/etc/postrider/client.toml";
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -28,6 +31,13 @@ impl Profile {
     /// Reads the profile `name`, or else the default profile, which may be missing. Without `file`, reads the default file.
     pub(super) fn load(file: Option<&Path>, name: Option<&str>) -> anyhow::Result<Self> {
         let default_file = default_file().filter(|file| name.is_some() || file.exists());
+        let of_server = Path::new(SERVER_FILE);
+        let default_file = match default_file {
+            Some(own) if own.exists() => Some(own),
+            // Only root can read it. Other users go on as on any other machine.
+            _ if std::fs::File::open(of_server).is_ok() => Some(of_server.to_owned()),
+            missing => missing,
+        };
         let Some(file) = file.or(default_file.as_deref()) else {
             ensure!(name.is_none(), "--profile needs --client-config FILE");
             return Ok(Self::default());

@@ -58,7 +58,7 @@ struct Flags {
     #[arg(long, env = "POSTRIDER_PROFILE", value_name = "NAME", help_heading = HEADING)]
     profile: Option<String>,
 
-    /// The file with the profiles. Default: ~/.config/postrider/client.toml.
+    /// The file with the profiles. Default: ~/.config/postrider/client.toml, or else /etc/postrider/client.toml.
     #[arg(long, env = "POSTRIDER_CLIENT_CONFIG", value_name = "FILE", help_heading = HEADING)]
     client_config: Option<PathBuf>,
 }
@@ -115,7 +115,7 @@ fn resolve(mut flags: Flags, matches: &ArgMatches) -> anyhow::Result<ServerArgs>
             (Some(key), _) => key,
             (None, Some(file)) => read_key(&file)?,
             (None, None) => bail!(
-                "no API key; set POSTRIDER_API_KEY, or use --api-key, --api-key-file or --profile"
+                "no API key; set POSTRIDER_API_KEY, or use --api-key, --api-key-file or --profile. On the server, use sudo"
             ),
         },
     };

@@ -21,7 +21,7 @@ const DEFAULT_AGE: Duration = Duration::from_secs(7 * 86_400);
 
 /// A number, by its name, and whether its column is also shown if it is 0.
 type Number = (&'static str, fn(&Counts) -> u64, bool);
-const NUMBERS: [Number; 15] = [
+const NUMBERS: [Number; 16] = [
     ("ACCEPTED", |it| it.accepted, true),
     ("DELIVERED", |it| it.delivered, true),
     ("BOUNCED", |it| it.bounced, true),
@@ -31,6 +31,7 @@ const NUMBERS: [Number; 15] = [
     ("QUARANTINED", |it| it.quarantined, false),
     ("CANCELLED", |it| it.cancelled, false),
     ("SUPPRESSED", |it| it.suppressed, true),
+    ("UNKNOWN", |it| it.unknown, false),
     ("COMPLAINED", |it| it.complained, true),
     ("UNSUBSCRIBED", |it| it.unsubscribed, true),
     ("OPENED", |it| it.opened, false),

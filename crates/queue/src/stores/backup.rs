@@ -1,0 +1,223 @@
+//! Copies records out of the queue while it is in use, and into an empty queue (ADR 83).
+//!
+//! Invariant: no mail is copied, so a restore sends nothing twice.
+
+use std::collections::HashMap;
+
+use async_nats::HeaderMap;
+use async_nats::jetstream::message::StreamMessage;
+use async_nats::jetstream::{self, stream};
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+
+use super::streams::{config_of, is_lane, set_up_assets};
+use crate::nats::browse::{PageSize, read_page};
+use crate::{QueueError, Settings, SetupError};
+
+/// This stream exists from the beginning of a restore to its end.
+const RESTORING: &str = "RESTORING";
+const PAGE: PageSize = PageSize { messages: 1000, bytes: 4 << 20 };
+/// How many records are published before their acknowledgements are awaited.
+const IN_FLIGHT: usize = 64;
+
+/// What a backup does with a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Treatment {
+    /// It is copied. A restore refuses a queue that has something in it.
+    Precious,
+    /// It is copied, and a restore replaces it: running processes fill it by themselves.
+    Derived,
+    /// It holds mail, events or leases, which must not come back.
+    LeftOut,
+}
+
+/// Every stream outside the lanes.
+const STREAMS: &[(&str, Treatment)] = &[
+    ("KV_directory", Treatment::Precious),
+    ("KV_erasures", Treatment::Precious),
+    ("KV_webhooks", Treatment::Precious),
+    ("OPT_OUTS", Treatment::Precious),
+    ("SUPPRESSIONS", Treatment::Precious),
+    ("DMARC", Treatment::Derived),
+    ("KV_blocklists", Treatment::Derived),
+    ("KV_guard", Treatment::Derived),
+    ("KV_logouts", Treatment::Derived),
+    ("KV_orders", Treatment::Derived),
+    ("KV_paths", Treatment::Derived),
+    ("KV_tls-policies", Treatment::Derived),
+    ("KV_warm-ups", Treatment::Derived),
+    ("BODIES", Treatment::LeftOut),
+    ("CONTENT", Treatment::LeftOut),
+    ("EVENTS", Treatment::LeftOut),
+    ("FAILURES", Treatment::LeftOut),
+    ("KV_cancelled", Treatment::LeftOut),
+    ("KV_leaders", Treatment::LeftOut),
+    ("LARGE_BODIES", Treatment::LeftOut),
+    ("OBJ_bodies", Treatment::LeftOut),
+    ("REPORTS", Treatment::LeftOut),
+    ("UNREAD_REPORTS", Treatment::LeftOut),
+    ("WEBHOOKS", Treatment::LeftOut),
+];
+
+/// One message of a stream of records.
+#[derive(Debug, Clone)]
+pub struct CopiedRecord {
+    /// Its subject.
+    pub subject: String,
+    /// Its headers, without those of NATS itself.
+    pub headers: HashMap<String, String>,
+    /// Its content.
+    pub payload: Bytes,
+}
+
+/// Reads and writes the streams of a backup.
+#[derive(Debug)]
+pub struct Backup {
+    jetstream: jetstream::Context,
+    settings: Settings,
+}
+
+impl Backup {
+    pub(crate) fn new(jetstream: jetstream::Context, settings: Settings) -> Self {
+        Self { jetstream, settings }
+    }
+
+    /// The streams that a backup has.
+    pub fn streams() -> impl Iterator<Item = &'static str> {
+        STREAMS.iter().filter(|(_, how)| *how != Treatment::LeftOut).map(|(name, _)| *name)
+    }
+
+    /// The records of `stream` that follow the position `after`, which is moved on. Begin with 0. Empty: there are no more.
+    ///
+    /// A record that changes meanwhile comes again later, so none is missed.
+    pub async fn read(
+        &self,
+        stream: &str,
+        after: &mut u64,
+    ) -> Result<Vec<CopiedRecord>, QueueError> {
+        let (page, _) = read_page(&self.jetstream, stream, ">", *after + 1, PAGE).await?;
+        *after = page.last().map_or(*after, |last| last.sequence);
+        Ok(page.into_iter().map(copied).collect())
+    }
+
+    /// Whether a restore has begun and not ended. The records are then incomplete.
+    pub async fn is_restoring(&self) -> Result<bool, SetupError> {
+        Ok(config_of(&self.jetstream, RESTORING).await?.is_some())
+    }
+
+    /// The name of a stream with mail, or with records that a restore must not replace.
+    pub async fn stream_with_data(&self) -> Result<Option<String>, SetupError> {
+        let is_restoring = self.is_restoring().await?;
+        let mut streams = self.jetstream.streams();
+        while let Some(stream) = streams.next().await {
+            let stream = stream.map_err(|error| failed("the list of streams", error))?;
+            let name = stream.config.name;
+            let is_precious =
+                STREAMS.iter().any(|row| *row == (name.as_str(), Treatment::Precious));
+            if stream.state.messages > 0 && (is_lane(&name) || is_precious && !is_restoring) {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Begins a restore with empty streams. It creates no lane: the first service decides how many there are.
+    pub async fn begin_restore(&self) -> Result<(), SetupError> {
+        let num_replicas = self.settings.replicas;
+        let mark =
+            stream::Config { name: RESTORING.to_owned(), num_replicas, ..Default::default() };
+        self.jetstream
+            .get_or_create_stream(mark)
+            .await
+            .map_err(|error| failed(RESTORING, error))?;
+        for name in Self::streams() {
+            self.delete(name).await?;
+        }
+        set_up_assets(&self.jetstream, &self.settings, is_copied).await
+    }
+
+    /// Stores `records` of `stream` durably. Skips a stream that this build no longer has.
+    pub async fn write(&self, stream: &str, records: &[CopiedRecord]) -> Result<(), QueueError> {
+        for part in records.chunks(IN_FLIGHT).filter(|_| is_copied(stream)) {
+            let mut acknowledgements = Vec::new();
+            for record in part {
+                let mut headers = HeaderMap::new();
+                headers.insert(async_nats::header::NATS_EXPECTED_STREAM, stream);
+                for (name, value) in &record.headers {
+                    headers.insert(name.as_str(), value.as_str());
+                }
+                let (subject, payload) = (record.subject.clone(), record.payload.clone());
+                acknowledgements
+                    .push(self.jetstream.publish_with_headers(subject, headers, payload).await?);
+            }
+            for acknowledgement in acknowledgements {
+                acknowledgement.await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets services start again.
+    pub async fn end_restore(&self) -> Result<(), SetupError> {
+        self.delete(RESTORING).await
+    }
+
+    async fn delete(&self, stream: &str) -> Result<(), SetupError> {
+        if config_of(&self.jetstream, stream).await?.is_some() {
+            self.jetstream.delete_stream(stream).await.map_err(|error| failed(stream, error))?;
+        }
+        Ok(())
+    }
+}
+
+fn is_copied(stream: &str) -> bool {
+    Backup::streams().any(|name| name == stream)
+}
+
+/// The headers of NATS are conditions of the first publish, or describe the answer that has carried the message.
+fn copied(message: StreamMessage) -> CopiedRecord {
+    let headers = message.headers.iter().filter_map(|(name, values)| {
+        let name = Some(name.to_string()).filter(|name| !name.starts_with("Nats-"))?;
+        Some((name, values.last()?.to_string()))
+    });
+    let headers = headers.collect();
+    CopiedRecord { subject: message.subject.to_string(), headers, payload: message.payload }
+}
+
+fn failed(what: &str, problem: impl ToString) -> SetupError {
+    SetupError::Asset { what: what.to_owned(), problem: problem.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    use model::ByteSize;
+
+    use super::super::streams::asset_names;
+    use super::*;
+    use crate::SyncPolicy;
+
+    #[test]
+    fn every_stream_is_copied_or_left_out_on_purpose() {
+        let (size, time) = (ByteSize(1 << 30), Duration::from_secs(3600));
+        let settings = Settings {
+            servers: Vec::new(),
+            credentials_file: None,
+            monitors: Vec::new(),
+            sync: SyncPolicy::RequireAlways,
+            ordered_disks: true,
+            replicas: 1,
+            hashed_lanes: 1,
+            own_lanes: Vec::new(),
+            ready_bytes: size,
+            event_bytes: size,
+            event_age: time,
+            body_age: time,
+            ack_wait: time,
+        };
+        let listed = BTreeSet::from_iter(STREAMS.iter().map(|(name, _)| (*name).to_owned()));
+        assert_eq!(listed, BTreeSet::from_iter(asset_names(&settings)), "update STREAMS");
+    }
+}

@@ -1,0 +1,218 @@
+//! `postrider restore`: sets up an empty machine from a backup, or fills empty servers.
+//!
+//! Invariants: it replaces no file, and no data that somebody has entered. Services refuse to start from the first record
+//! to the last, so an interrupted restore can be repeated.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use api::internal::backup_entry::Entry;
+use api::internal::{BackupFile, BackupHeader, BackupRecord, BackupRows};
+use clap::{Args, ValueEnum};
+use cli::print::{local_time, plural, print, refused};
+use message_log::{LogError, Rows};
+use queue::{CopiedRecord, Queue};
+
+use super::archive::Reader;
+use super::{connect, secret_name};
+use crate::config::Config;
+use crate::init::Units;
+use crate::init::rebuild::{self, Rebuilt};
+use crate::serve::deps;
+
+/// For how many seconds a PostgreSQL that is starting is awaited.
+const DATABASE_PATIENCE: u32 = 60;
+
+/// Flags of `restore`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RestoreArgs {
+    /// The backup. With --config, this can be - for standard input.
+    file: PathBuf,
+
+    /// Restore only this part, into the servers of an existing configuration, because the other has survived.
+    #[arg(long, value_enum, value_name = "PART")]
+    pub(crate) only: Option<Part>,
+
+    #[command(flatten)]
+    units: Units,
+}
+
+/// A part of the data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Part {
+    /// Tenants, keys, domains, suppressions: all that NATS holds.
+    Records,
+    /// The message log in PostgreSQL.
+    Log,
+}
+
+/// Puts the files back, starts the servers and fills them. Exit codes: 0 done, 1 failed, 2 refused.
+pub(crate) async fn onto_machine(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
+    let (header, files) = verify(&args.file)?;
+    let config_file = Path::new(&header.config_file);
+    if config_file.exists() {
+        check_secret(&Config::load(Some(config_file))?, &header)?;
+    }
+    match rebuild::run(config_file, &files, &args.units)? {
+        Rebuilt::Running(config) => {
+            fill(&config, open(&args.file)?, None).await?;
+            print("Then start Postrider: sudo systemctl enable --now postrider")?;
+        }
+        Rebuilt::ForCompose => print(format!(
+            "\nThe files are back. Restore the data:\n\n  cd {}\n  docker compose run --rm -T backup restore - < BACKUP",
+            config_file.with_file_name("").display()
+        ))?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Fills the servers that `config` names. Writes no file.
+pub(crate) async fn into_servers(config: &Config, args: &RestoreArgs) -> anyhow::Result<ExitCode> {
+    if args.file == Path::new("-") {
+        fill(config, Reader::new(std::io::stdin()).map_err(refused)?, args.only).await?;
+    } else {
+        verify(&args.file)?;
+        fill(config, open(&args.file)?, args.only).await?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn open(path: &Path) -> anyhow::Result<Reader<File>> {
+    let file = File::open(path).with_context(|| format!("read {}", path.display()));
+    file.and_then(Reader::new).map_err(refused)
+}
+
+/// Reads the whole backup before anything is changed. Returns its header and its files.
+fn verify(path: &Path) -> anyhow::Result<(BackupHeader, Vec<BackupFile>)> {
+    let (mut reader, mut files) = (open(path)?, Vec::new());
+    while let Some(entry) = reader.next_entry().map_err(refused)? {
+        if let Entry::File(file) = entry {
+            files.push(file);
+        }
+    }
+    Ok((reader.header, files))
+}
+
+fn check_secret(config: &Config, header: &BackupHeader) -> anyhow::Result<()> {
+    // An interrupted restore may not have written the secret yet.
+    let is_unwritten = config.domains.secret_file.as_ref().is_some_and(|file| !file.exists());
+    if is_unwritten || header.secret_name.is_empty() || secret_name(config)? == header.secret_name {
+        return Ok(());
+    }
+    Err(refused(
+        "this is another installation: its secret (domains.secret_file) cannot decrypt the keys in the backup. Restore \
+         onto a machine on which `postrider init` has not run, or use the old secret",
+    ))
+}
+
+/// Restores the records and the log, or `only` one of them.
+async fn fill(
+    config: &Config,
+    mut backup: Reader<impl Read>,
+    only: Option<Part>,
+) -> anyhow::Result<()> {
+    config.domains.sealer()?;
+    check_secret(config, &backup.header)?;
+    let mut log = open_log(config, only).await?;
+    let streams = match only {
+        Some(Part::Log) => None,
+        Some(Part::Records) | None => Some(open_streams(&connect(config).await?).await?),
+    };
+    while let Some(entry) = backup.next_entry().map_err(refused)? {
+        match (entry, &mut log, &streams) {
+            (Entry::Rows(BackupRows { table, columns, lines }), Some(log), _)
+                if only != Some(Part::Records) =>
+            {
+                log.write(Rows { table, columns, lines }).await.context("write the message log")?;
+            }
+            (Entry::Records(page), _, Some(streams)) => {
+                let copied = |BackupRecord { subject, headers, payload }| CopiedRecord {
+                    subject,
+                    headers,
+                    payload,
+                };
+                let records = Vec::from_iter(page.records.into_iter().map(copied));
+                let written = streams.write(&page.stream, &records).await;
+                written.with_context(|| format!("write the stream {}", page.stream))?;
+            }
+            _ => {}
+        }
+    }
+    let mut unknown = 0;
+    if let Some(log) = log {
+        // The queue was empty, so the mail that the log takes for waiting is gone.
+        if streams.is_some() {
+            unknown = log.mark_unknown().await.context("mark the mail that was waiting")?;
+        }
+        log.commit().await.context("write the message log")?;
+    }
+    if let Some(streams) = streams {
+        streams.end_restore().await?;
+    }
+    print(summary(&backup.header, unknown))
+}
+
+/// The transaction of the log, if there is a database. Refuses one that has data, unless it is to stay.
+async fn open_log(
+    config: &Config,
+    only: Option<Part>,
+) -> anyhow::Result<Option<message_log::Restore>> {
+    let Some(log) = deps::message_log(config) else {
+        return match only {
+            Some(Part::Log) => Err(refused("--only log needs message_log.url")),
+            Some(Part::Records) | None => Ok(None),
+        };
+    };
+    for _ in 0..DATABASE_PATIENCE {
+        match log.check().await {
+            Err(LogError::Unavailable(_)) => {
+                tokio::time::sleep(std::time::Duration::from_secs(1)).await
+            }
+            _ => break,
+        }
+    }
+    let restore = log.begin_restore().await.context("use message_log.url")?;
+    let restore = restore.ok_or_else(|| {
+        refused("Postrider is running, and writes the message log; stop it first")
+    })?;
+    if only != Some(Part::Records) && restore.has_data().await? {
+        return Err(refused(
+            "this installation has data in its message log, and nothing was changed. Use an empty database, or keep \
+             this one with --only records",
+        ));
+    }
+    Ok(Some(restore))
+}
+
+/// Begins the restore of the records. Refuses a queue that is in use.
+async fn open_streams(queue: &Queue) -> anyhow::Result<queue::Backup> {
+    let streams = queue.backup();
+    let shutdown = runtime::Shutdown::default();
+    if let Some(stream) = deps::with_retries(&shutdown, || streams.stream_with_data()).await? {
+        return Err(refused(format!(
+            "this installation has data in NATS (stream {stream}), and nothing was changed. Use an empty nats-server, \
+             or keep this one with --only log"
+        )));
+    }
+    if queue.has_ingest().await? {
+        return Err(refused("Postrider is running; stop it first"));
+    }
+    streams.begin_restore().await?;
+    Ok(streams)
+}
+
+fn summary(header: &BackupHeader, unknown: u64) -> String {
+    let time = local_time(header.taken_at.as_ref(), "an unknown time");
+    let mut text = format!("Restored the backup of {time}.\n");
+    if unknown > 0 {
+        text += &format!(
+            "\n{} waited then, and may have been sent. Postrider does not send them again. Once it runs, list them \
+             with:\n  postrider log --status unknown\n",
+            plural(unknown, "message")
+        );
+    }
+    text + "\nEvery later change is undone, also erasures, unsubscribes and revoked keys. docs/backup.md says what to repeat."
+}

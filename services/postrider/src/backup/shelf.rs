@@ -1,0 +1,182 @@
+//! The directory of the daily backups: writes a new one, and removes old ones to make room for it.
+//!
+//! Invariants: the backups stay within their limit, also while one is written. The newest complete one is removed only
+//! after another is complete. Files with other names are left alone.
+
+use std::collections::VecDeque;
+use std::fs::{DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use model::{ByteSize, Timestamp};
+
+/// The name of a backup, as a format for its time in UTC.
+const NAME: &str = "postrider-%Y-%m-%dT%H-%M-%SZ.backup";
+/// The name of a backup until it is complete.
+const UNFINISHED: &str = ".unfinished";
+/// An erased address must not stay in a backup for long.
+const MAX_AGE: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// A backup leaves a twentieth of its disk free, but no more than this. The queue may be on the same one.
+const MAX_RESERVE: u64 = 5 << 30;
+
+/// A backup that is being written into the directory. Dropping it removes what was written.
+pub(super) struct Shelf {
+    /// The directory, locked against another backup.
+    lock: File,
+    directory: PathBuf,
+    file: File,
+    now: Timestamp,
+    max_bytes: ByteSize,
+    written: u64,
+    /// The complete backups, oldest first.
+    older: VecDeque<Stored>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Stored {
+    taken_at: Timestamp,
+    path: PathBuf,
+    bytes: u64,
+}
+
+/// Whether `directory` has no backup of the last 24 hours.
+pub(super) fn is_due(directory: &Path, now: Timestamp) -> bool {
+    let newest = list(directory).ok().and_then(|mut all| all.pop());
+    newest.is_none_or(|newest| now.duration_since(newest.taken_at).abs().as_hours() >= 24)
+}
+
+/// The complete backups, oldest first.
+fn list(directory: &Path) -> io::Result<Vec<Stored>> {
+    let stored = std::fs::read_dir(directory)?.filter_map(|entry| {
+        let entry = entry.ok()?;
+        let time = DateTime::strptime(NAME, entry.file_name().to_str()?).ok()?;
+        let taken_at = TimeZone::UTC.to_timestamp(time).ok()?;
+        Some(Stored { taken_at, path: entry.path(), bytes: entry.metadata().ok()?.len() })
+    });
+    let mut stored = Vec::from_iter(stored);
+    stored.sort();
+    Ok(stored)
+}
+
+impl Shelf {
+    /// Begins the backup of the time `now`. Waits for another that is being written.
+    pub(super) fn open(
+        directory: &Path,
+        max_bytes: ByteSize,
+        now: Timestamp,
+    ) -> anyhow::Result<Self> {
+        let open = || {
+            DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+            let lock = File::open(directory)?;
+            lock.lock()?;
+            let unfinished = directory.join(UNFINISHED);
+            // It is left from a backup that was killed.
+            let _ = std::fs::remove_file(&unfinished);
+            let file = File::options().write(true).create_new(true).mode(0o600).open(unfinished)?;
+            let (older, directory) = (list(directory)?.into(), directory.to_owned());
+            io::Result::Ok(Self { lock, directory, file, now, max_bytes, written: 0, older })
+        };
+        open().with_context(|| format!("write to backup.directory {}", directory.display()))
+    }
+
+    /// Gives the backup its name, removes those that are too old, and returns its path.
+    pub(super) fn finish(self) -> anyhow::Result<PathBuf> {
+        let path = self.directory.join(self.now.strftime(NAME).to_string());
+        let finish = || {
+            self.file.sync_all()?;
+            std::fs::rename(self.directory.join(UNFINISHED), &path)?;
+            self.lock.sync_all()?;
+            let mut expired =
+                self.older.iter().filter(|old| self.now.duration_since(old.taken_at) > MAX_AGE);
+            expired.try_for_each(|old| std::fs::remove_file(&old.path))
+        };
+        finish().with_context(|| format!("write {}", path.display()))?;
+        Ok(path)
+    }
+
+    /// Why `bytes` more do not fit, if they do not.
+    fn shortage(&self, bytes: u64) -> io::Result<Option<String>> {
+        let used: u64 = self.older.iter().map(|old| old.bytes).sum();
+        if used + self.written + bytes > self.max_bytes.0 {
+            let limit = self.max_bytes;
+            return Ok(Some(format!(
+                "backup.max_bytes ({limit}) has no room for this backup beside the last one; raise it, or lower message_log.retention"
+            )));
+        }
+        let disk = rustix::fs::fstatvfs(&self.file)?;
+        let reserve = MAX_RESERVE.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
+        let is_full = disk.f_bavail.saturating_mul(disk.f_frsize) < reserve + bytes;
+        Ok(is_full.then(|| {
+            "the disk is nearly full; free some space, or move backup.directory".to_owned()
+        }))
+    }
+}
+
+impl Write for Shelf {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        while let Some(shortage) = self.shortage(bytes.len() as u64)? {
+            if self.older.len() < 2 {
+                return Err(io::Error::other(shortage));
+            }
+            self.older.pop_front().map_or(Ok(()), |oldest| std::fs::remove_file(oldest.path))?;
+        }
+        let count = self.file.write(bytes)?;
+        self.written += count as u64;
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl Drop for Shelf {
+    fn drop(&mut self) {
+        // After `finish` there is no such file.
+        let _ = std::fs::remove_file(self.directory.join(UNFINISHED));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    fn day(number: i64) -> Timestamp {
+        Timestamp::from_second(number * 86_400).unwrap()
+    }
+
+    fn take(directory: &Path, number: i64, bytes: usize) -> anyhow::Result<PathBuf> {
+        let mut shelf = Shelf::open(directory, ByteSize(1000), day(number))?;
+        shelf.write_all(&vec![0; bytes])?;
+        shelf.finish()
+    }
+
+    fn days(directory: &Path) -> Vec<i64> {
+        list(directory).unwrap().iter().map(|it| it.taken_at.as_second() / 86_400).collect()
+    }
+
+    #[test]
+    fn the_oldest_backups_give_way_but_never_the_last() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        std::fs::write(dir.join("notes.txt"), "mine").unwrap();
+        assert!(is_due(dir, day(1)));
+        for number in 1..=5 {
+            assert_eq!(take(dir, number, 300).unwrap().metadata().unwrap().mode() & 0o777, 0o600);
+        }
+        assert_eq!(days(dir), [3, 4, 5]);
+        assert!(!is_due(dir, day(5)) && is_due(dir, day(6)));
+        let refused = take(dir, 6, 800).unwrap_err().to_string();
+        assert!(refused.contains("backup.max_bytes"), "{refused}");
+        assert_eq!((days(dir), std::fs::read_dir(dir).unwrap().count()), (vec![5], 2));
+        take(dir, 36, 10).unwrap();
+        assert_eq!(days(dir), [36]);
+    }
+}

@@ -1,0 +1,77 @@
+//! The Compose file: NATS, Redis, PostgreSQL, one process that runs all services of Postrider, and the daily backup.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use anyhow::ensure;
+
+use super::answers::Answers;
+use super::files::{Access, File};
+use super::plan::{CONFIG, NATS_CONFIG, Passwords, Place, Wiring};
+use super::{Https, InitArgs, Refusal};
+use crate::local::secrets::random_key;
+use crate::local::{disk, nats};
+
+pub(super) const COMPOSE: &str = "compose.yaml";
+/// The user of the image.
+pub(super) const UID: u32 = 65532;
+
+/// The servers in containers of their own. The ports inside Postrider's container need no privilege.
+pub(super) fn wiring(
+    answers: &Answers,
+    args: &InitArgs,
+    place: &Place,
+    passwords: Passwords<'_>,
+) -> anyhow::Result<Wiring> {
+    ensure!(
+        answers.https != Https::Proxy,
+        Refusal("--https proxy does not work with --compose; choose acme or own".to_owned())
+    );
+    let anywhere = |port| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+    let (https_listen, smtp_listen, feedback_listen) =
+        (anywhere(8443), anywhere(2587), anywhere(2526));
+    // The volumes are usually on the same disk.
+    let storage = place.storage(&place.config_dir)?;
+    let nats = nats::Standalone {
+        dir: "/data".into(),
+        listen: anywhere(4222),
+        monitor: anywhere(8222),
+        max_file: storage,
+        password: passwords.nats.to_owned(),
+    };
+    let postgres = File::secret(place.file("postgres-password"), Access::Operator, &random_key())?;
+    let ports = &args.ports;
+    let compose = format!(
+        include_str!("compose.yaml.in"),
+        version = env!("CARGO_PKG_VERSION"),
+        config_dir = place.config_dir.display(),
+        config = place.file(CONFIG).display(),
+        nats_config = place.file(NATS_CONFIG).display(),
+        backup_dir = place.backup_dir.display(),
+        https = format_args!("{}:{}", ports.https_listen, https_listen.port()),
+        smtp = format_args!("{}:{}", ports.smtp_listen, smtp_listen.port()),
+        feedback = format_args!("{}:{}", ports.feedback_listen, feedback_listen.port()),
+        redis_password = passwords.redis,
+        postgres_password = postgres.text,
+        wal = disk::wal_setting(storage),
+    );
+    Ok(Wiring {
+        storage,
+        nats_url: nats.url().replace("@0.0.0.0:", "@nats:"),
+        nats_monitor: "nats:8222".to_owned(),
+        redis_url: format!("redis://:{}@redis:6379", passwords.redis),
+        database_url: format!(
+            "postgresql://postrider:{}@postgres:5432/postrider?sslmode=disable",
+            postgres.text
+        ),
+        https_listen,
+        smtp_listen,
+        feedback_listen,
+        source_address: String::new(),
+        restart: "docker compose restart postrider",
+        files: vec![
+            postgres,
+            File::new(place.file(NATS_CONFIG), Access::Operator, &nats.configuration())?,
+            File::new(place.file(COMPOSE), Access::Operator, &compose)?,
+        ],
+    })
+}
