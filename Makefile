@@ -41,6 +41,9 @@ build: ## Build the binary for trials and development: target/debug/postrider
 production: ## Build the optimised binary: target/production/postrider
 	cargo build --locked --profile production --package postrider
 
+package: ## Build the Debian package, with the optimised binary: target/dist/postrider_*.deb
+	@deploy/release.sh package
+
 image: ## Build the image with docker, podman or buildah; IMAGE sets its name
 	@deploy/image.sh
 
@@ -170,6 +173,21 @@ interop/clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django
 	@deploy/tools.sh clients
 	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
 	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
+
+# Runs a test of tests/server in its own network, mount and process namespaces.
+SERVER_TEST = PYTHONDONTWRITEBYTECODE=1 unshare --net --mount --pid --fork --kill-child --mount-proc python3
+
+interop/server: build ## Install, renew, upgrade, back up and restore under a real systemd, with Pebble and Postfix (needs root)
+	@deploy/tools.sh machines
+	BINARY=target/debug/postrider deploy/release.sh package
+	$(SERVER_TEST) tests/server/systemd.py
+
+interop/compose: tools build ## Send and get a bounce with the Compose file of `init`, in podman (needs root)
+	@deploy/tools.sh machines
+	@deploy/tools.sh podman
+	@deploy/tools.sh docker-compose
+	PROGRAM=$(CURDIR)/target/debug/postrider tests/scripts/image-test.sh
+	$(SERVER_TEST) tests/server/compose.py
 
 interop/webhooks: tools build ## Verify webhooks with the standard's Python and Node libraries (needs Node)
 	@deploy/tools.sh webhooks

@@ -1,4 +1,4 @@
-# Postrider on one machine, with simulated mail servers:
+# A trial of Postrider, with simulated mail servers:
 #
 #   docker compose --file deploy/compose.yaml up --detach
 #   docker compose --file deploy/compose.yaml exec postrider postrider send \
@@ -6,8 +6,7 @@
 #
 # The console is at http://127.0.0.1:7980. Log in with the key postrider-trial-key.
 #
-# To send real mail, remove `--mailsim`, set your own API key below and in compose.toml, and set POSTRIDER__DELIVERY__EHLO_NAME to the
-# reverse DNS name of your address.
+# This file is a trial. For real mail, `postrider init --compose` writes another: docs/compose.md.
 #
 # Webhooks need the two variables that are commented out below. Then use the admin key: docs/webhooks.md.
 name: postrider

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # The steps of a release. They write to target/dist. CONTRIBUTING.md describes the process.
 #
-# Usage: deploy/release.sh check|binary|image|chart|sbom|checksums|publish
+# Usage: deploy/release.sh check|binary|package|image|chart|sbom|checksums|publish
 #
 #   TAG         the Git tag, such as v0.1.0 (check, publish)
-#   BINARY      the file to package; by default `make production` builds it (binary)
+#   BINARY      the file to package; by default `make production` builds it (binary, package)
 #   BASE        a base image instead of the Dockerfile's (image)
 #   REPOSITORY  the image's name without a tag, such as registry.example.com/postrider (chart, publish)
 set -euo pipefail
@@ -51,6 +51,35 @@ binary() {
     echo "wrote $dist/$name.tar.gz"
 }
 
+# The Debian package for this machine's architecture. It needs a C library as new as the one that the binary was built with.
+package() {
+    local root=$work/package program=$work/package/usr/bin/postrider architecture libc shell file
+    [ -n "${BINARY:-}" ] || make production
+    deploy/tools.sh nats-server
+    umask 022
+    mkdir -p "$root/DEBIAN" "$root/usr/bin"
+    strip -o "$program" "${BINARY:-target/production/postrider}"
+    chmod 755 "$program"
+    install -D .tools/bin/nats-server "$root/usr/lib/postrider/nats-server"
+    while read -r shell file; do
+        "$program" completions "$shell" | install -D -m 644 /dev/stdin "$root/usr/share/$file"
+    done <<END
+bash bash-completion/completions/postrider
+fish fish/vendor_completions.d/postrider.fish
+zsh zsh/vendor-completions/_postrider
+END
+    install -D -m 644 -t "$root/usr/share/doc/postrider" deploy/debian/copyright README.md CHANGELOG.md
+    install -D -m 644 -t "$root/usr/share/doc/postrider/docs" docs/*.md
+    install -t "$root/DEBIAN" deploy/debian/postinst deploy/debian/prerm
+    architecture=$(dpkg --print-architecture)
+    libc=$(objdump --dynamic-syms "$program" | grep -o 'GLIBC_[0-9.]*' | sort --version-sort | tail -1)
+    # With a tilde, 0.2.0~rc.1 is older than 0.2.0.
+    sed "s/@VERSION@/${version/-/\~}/; s/@ARCHITECTURE@/$architecture/; s/@LIBC@/${libc#GLIBC_}/; s/@KIBIBYTES@/$(du -sk "$root" | cut -f1)/" \
+        deploy/debian/control >"$root/DEBIAN/control"
+    dpkg-deb --root-owner-group -Zgzip --build "$root" "$dist/postrider_${version}_$architecture.deb" >/dev/null
+    echo "wrote $dist/postrider_${version}_$architecture.deb"
+}
+
 # The packaged binaries replace the Dockerfile's build stage. So nothing is compiled again, and no emulator is needed.
 image() {
     local archive machine platform
@@ -92,7 +121,7 @@ sbom() {
 
 checksums() {
     cd "$dist"
-    sha256sum "postrider-$version"[-.]* | tee SHA256SUMS
+    sha256sum postrider[-_]"$version"[-._]* | tee SHA256SUMS
 }
 
 # Needs `buildah login`, and a token for `gh` in GH_TOKEN.
@@ -105,11 +134,11 @@ publish() {
     notes >"$work/notes.md"
     buildah manifest push --all "$manifest" "docker://$repository:$version"
     gh release create "$TAG" --verify-tag --title "Postrider $version" --notes-file "$work/notes.md" "${options[@]}" \
-        "$dist/postrider-$version"[-.]* "$dist/SHA256SUMS"
+        "$dist"/postrider[-_]"$version"[-._]* "$dist/SHA256SUMS"
 }
 
 mkdir -p "$dist"
 case ${1:-} in
-check | binary | image | chart | sbom | checksums | publish) "$1" ;;
-*) fail "usage: $0 check|binary|image|chart|sbom|checksums|publish" ;;
+check | binary | package | image | chart | sbom | checksums | publish) "$1" ;;
+*) fail "usage: $0 check|binary|package|image|chart|sbom|checksums|publish" ;;
 esac

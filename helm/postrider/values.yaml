@@ -276,5 +276,8 @@ containerSecurityContext:
   readOnlyRootFilesystem: true
   capabilities: { drop: [ALL] }
 
+# Adds a pod in which to run `postrider restore`. docs/kubernetes.md has the steps.
+restore: false
+
 nameOverride: ""
 fullnameOverride: ""

@@ -4,7 +4,6 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -84,7 +83,7 @@ func TestDocumentedCommands(t *testing.T) {
 			switch words := strings.Fields(line); {
 			case words[0] == "helm":
 				checkHelm(t, words)
-			case slices.Contains([]string{"kubectl", "nats", "kill"}, words[0]):
+			case words[0] == "kubectl":
 				// TestCluster runs these.
 			default:
 				script = append(script, line)

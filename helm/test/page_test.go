@@ -55,14 +55,12 @@ func (r *reader) do(commands string) {
 		return
 	}
 	switch {
-	case strings.Contains(commands, "stream backup"):
+	case strings.Contains(commands, "postrider backup"):
 		r.must(suppression, "add "+unwanted)
-	case strings.Contains(commands, "stream restore"):
+	case strings.Contains(commands, "postrider restore"):
 		r.loseAll()
 	}
 	commands = strings.ReplaceAll(commands, " ID", " "+r.id)
-	// A reader is slower than the port that is forwarded beside the shell.
-	commands = strings.ReplaceAll(commands, "4222 &", "4222 &\nuntil (: >/dev/tcp/127.0.0.1/4222) 2>/dev/null; do sleep 0.1; done")
 	var output string
 	run := func() (err error) {
 		output, err = r.sh("if [ -e shell ]; then source ./shell; fi; set -a\n" + commands + "\nexport -p > shell")

@@ -90,8 +90,8 @@ async fn judge(record: &DnsRecord, base: &BaseUrl) -> (RecordStatus, String) {
         Err(error) => {
             let cause = error.root_cause();
             let advice = format!(
-                "the record is right, but {host} does not answer ({cause}); the operator of Postrider has to add a \
-                 certificate and a route for it; until then, links use {own}"
+                "the record is right, but {host} does not answer ({cause}); with ACME, its certificate comes within \
+                 minutes; otherwise the operator of Postrider has to add a certificate and a route for it; until then, links use {own}"
             );
             (RecordStatus::Wrong, advice)
         }
