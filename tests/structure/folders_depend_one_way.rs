@@ -25,7 +25,8 @@ const INGEST: Arrows = &[
     ("site",        "grpc"),
     ("smtp",        "config content certificate accept"),
     ("bounce_mail", "content accept"),
-    ("service",     "config metrics certificate accept grpc http audit site smtp bounce_mail"),
+    ("own_mail",    "accept"),
+    ("service",     "config metrics certificate accept grpc http audit site smtp bounce_mail own_mail"),
 ];
 
 #[rustfmt::skip]

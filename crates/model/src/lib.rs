@@ -11,6 +11,7 @@ mod clock;
 mod directory;
 mod event;
 mod job;
+mod problem;
 mod provider;
 mod sabotage;
 mod suppression;
@@ -57,11 +58,12 @@ pub use event::{Event, EventKind, Hop, MessageSummary, is_connect_timeout};
 pub use job::id::{IdError, JobId, MessageId, WebhookId};
 pub use job::packing::{Packing, UnpackError};
 pub use job::turns::ClassTurns;
-pub use job::{Body, Class, Dsn, Job, Labels, Postponement};
+pub use job::{Body, Class, Dsn, Job, Labels, Postponement, SharedBody};
+pub use problem::{Problem, Severity};
 pub use provider::{Path, Provider, Source};
 pub use sabotage::Sabotage;
 pub use suppression::{
-    Arrival, RecipientEvent, SoftBounce, SoftBounces, Suppression, SuppressionOrigin,
+    Arrival, RecipientEvent, ShardId, SoftBounce, SoftBounces, Suppression, SuppressionOrigin,
     SuppressionReason, SuppressionScope, SuppressionShard,
 };
 pub use tenant::{NameError, Tenant};

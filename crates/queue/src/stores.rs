@@ -1,7 +1,7 @@
 //! The streams and buckets, and everything that they hold besides jobs.
 
 pub(crate) mod backup;
-pub(crate) mod blobs;
+pub(crate) mod bodies;
 pub(crate) mod bucket;
 pub(crate) mod cancellations;
 pub(crate) mod contents;
@@ -9,7 +9,6 @@ pub(crate) mod cursor;
 pub(crate) mod dmarc;
 pub(crate) mod events;
 pub(crate) mod failures;
-pub(crate) mod large_bodies;
 pub(crate) mod opt_outs;
 pub(crate) mod reports;
 pub(crate) mod retention;

@@ -1,7 +1,7 @@
 //! Declares where each kind of record is stored, and how.
 
 use api::StoredWebhook;
-use api::internal::{AcmeAccount, BackupStatus, BlocklistRecord, IssuedCertificate};
+use api::internal::{AcmeAccount, BackupStatus, BlocklistRecord, IssuedCertificate, NoticeLedger};
 use api::v1::TlsExemption;
 use bytes::Bytes;
 use model::{DirectoryRecord, Order};
@@ -61,6 +61,11 @@ impl Setting for AcmeAccount {
 /// There is one.
 impl Setting for BackupStatus {
     const NAME: &'static str = "backup";
+}
+
+/// The key is `<channel>.<tenant>`.
+impl Setting for NoticeLedger {
+    const NAME: &'static str = "notices";
 }
 
 /// The stored form of a [`Setting`].

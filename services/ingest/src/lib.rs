@@ -15,6 +15,7 @@
 //! - `site`: the public port, which also serves the console and links.
 //! - `audit`: records who has changed or exported what.
 //! - `bounce_mail`: notifies SMTP senders of messages that failed later.
+//! - `own_mail`: queues the mail that control has written, such as notices.
 //! - `service`: starts and stops everything, with [`config`] and [`metrics`].
 //!
 //! Invariant: a call succeeds only after the queue has acknowledged every job in the response.
@@ -28,11 +29,13 @@ mod content;
 mod grpc;
 mod http;
 pub mod metrics;
+mod own_mail;
 mod service;
 mod site;
 mod smtp;
 
 pub use certificate::check_certificate;
 pub use http::openapi;
+pub use own_mail::OwnSender;
 pub use service::{Deps, Ingest};
 pub use site::Neighbours;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use access::Access;
 use access::keys::Keys;
 use access::memory::Memory;
+use access::own_mail::{Letters, OwnMail};
 use anyhow::Context as _;
 use axum::Router;
 use model::Clock;
@@ -30,6 +31,7 @@ use crate::config::Config;
 use crate::grpc::admission::Admission;
 use crate::grpc::connections::{self, Port};
 use crate::grpc::encryption::Encryption;
+use crate::own_mail::{self, OwnSender};
 use crate::site::Neighbours;
 use crate::smtp::SmtpListeners;
 
@@ -44,8 +46,8 @@ pub struct Deps {
     pub records: records::Records,
     /// The timelines.
     pub history: History,
-    /// Whether there is a message log, which can keep the content of messages.
-    pub has_log: bool,
+    /// The message log, if there is a database.
+    pub log: Option<message_log::MessageLog>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// The address of tracked links and the keys that sign them, if the installation has one.
@@ -56,6 +58,8 @@ pub struct Deps {
     pub sealer: Option<Arc<signing::Sealer>>,
     /// Looks up a name before its certificate is ordered.
     pub dns: Arc<routing::Records>,
+    /// The From address of Postrider's own mail.
+    pub own_sender: OwnSender,
     /// The suppression list.
     pub suppressions: Suppressions,
     /// Reports whether the service accepts messages.
@@ -74,6 +78,7 @@ pub struct Ingest {
     certificate: Option<Arc<Certificate>>,
     smtp: SmtpListeners,
     public: Option<Public>,
+    own_mail: (OwnMail, Letters),
 }
 
 impl Ingest {
@@ -88,7 +93,7 @@ impl Ingest {
             Some((https, certificate)) => Some(Public::bind(https, certificate).await?),
             None => None,
         };
-        Ok(Self { config, deps, listener, certificate, smtp, public })
+        Ok(Self { config, deps, listener, certificate, smtp, public, own_mail: OwnMail::channel() })
     }
 
     /// Also serves these pages on the public port, if there is one.
@@ -121,17 +126,21 @@ impl Ingest {
             keys,
             memory: Arc::new(Memory::new(config.memory)),
             health: deps.health.clone(),
+            own_mail: self.own_mail.0.clone(),
         }
     }
 
     /// Serves mail, and the other calls of the API in `routes`, until the shutdown of `tasks`. Then finishes the open
     /// calls, and waits for `tasks`.
     pub async fn run(self, access: Access, routes: Routes, tasks: Tasks) -> anyhow::Result<()> {
-        let Self { config, deps, listener, certificate, smtp, public } = self;
+        let Self { config, deps, listener, certificate, smtp, public, own_mail: (_, letters) } =
+            self;
         let drain_deadline = config.drain_deadline;
         let Services { routes, agent } =
             start_services(config.clone(), &access, routes, &deps, &tasks).await?;
         let Access { keys, memory, .. } = access;
+        tasks
+            .keep("queue own mail", own_mail::run(letters, deps.own_sender.clone(), agent.clone()));
         tasks.keep("keep time", deps.queue.keep_time());
         let public = match public {
             Some(public) => Some(public.start(routes.clone(), &deps, &tasks).await?),

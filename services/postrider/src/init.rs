@@ -20,7 +20,7 @@ use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use cli::print::{print, print_stderr, refused};
-use model::{Domain, Endpoint};
+use model::{Address, Domain, Endpoint};
 
 use self::answers::Answers;
 use self::files::File;
@@ -44,6 +44,10 @@ pub(crate) struct InitArgs {
     /// The public IPv4 address of this machine.
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<Ipv4Addr>,
+
+    /// Your own address. It gets a mail when a problem begins or ends.
+    #[arg(long, value_name = "ADDRESS")]
+    contact: Option<Address>,
 
     /// Where the certificates for HTTPS and SMTP come from. Default: acme.
     #[arg(long, value_enum, value_name = "WAY")]

@@ -177,7 +177,8 @@ fn lift_dialog(visit: &Visit, address: &str, suppression: &Suppression) -> Html 
         .hidden("address", address)
         .hidden("owner", &suppression.tenant)
         .hidden("scope", &suppression.scope.to_string())
-        .hidden("list", &suppression.list);
+        .hidden("list", &suppression.list)
+        .hidden("reason", &suppression.reason.to_string());
     Html::all(visit.may(Scope::Send).then(|| form.dialog("Lift", Look::Plain)))
 }
 
@@ -188,6 +189,7 @@ pub(crate) async fn lift(visit: Visit) -> Outcome {
         recipient: visit.text("address"),
         scope: visit.parse("scope", "a number")?.unwrap_or_default(),
         list: visit.text("list"),
+        reason: visit.parse("reason", "a number")?.unwrap_or_default(),
     };
     let text = match visit.api.suppressions().remove(request).await?.into_inner().removed {
         0 => "The address was not suppressed.",

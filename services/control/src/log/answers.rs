@@ -9,6 +9,7 @@ use model::Class;
 use prost::Message;
 
 use super::requests::page_token;
+use crate::answer::share;
 use crate::messages::MAX_PAGE_BYTES;
 
 /// A page of at most `page_size` of the results. If there are more, it has a token.
@@ -45,7 +46,7 @@ pub(super) fn statistics(table: Table, dimensions: &[Dimension]) -> v1::Statisti
 }
 
 /// As many `parts` as fit into an answer.
-fn that_fit<T: Message>(parts: impl Iterator<Item = T>) -> Vec<T> {
+pub(super) fn that_fit<T: Message>(parts: impl Iterator<Item = T>) -> Vec<T> {
     let mut bytes = 0;
     let fitting = parts.take_while(|part| {
         bytes += part.encoded_len();
@@ -92,7 +93,7 @@ fn job_state(state: State) -> JobState {
     }
 }
 
-fn coverage(coverage: Coverage) -> v1::LogCoverage {
+pub(super) fn coverage(coverage: Coverage) -> v1::LogCoverage {
     let gaps = coverage.gaps.into_iter().map(|gap| v1::LogGap {
         since: Some(timestamp_to_wire(gap.since)),
         until: Some(timestamp_to_wire(gap.until)),
@@ -149,13 +150,25 @@ fn counts(counts: &Counts) -> v1::Counts {
         within_seconds: if *bound == u32::MAX { 0 } else { *bound },
         recipients: *recipients,
     });
+    let bounced = of(State::Bounced) + of(State::BouncedLate);
+    let ended = of(State::Delivered) + bounced + of(State::Expired);
+    // The guard's definition, so that the statistics and the reputation have the same rate.
+    let feedback = reputation::guard::Counts {
+        delivered: of(State::Delivered) + of(State::BouncedLate),
+        delivered_silently: counts.delivered_silently,
+        complaints: counts.complained,
+        unexpected_complaints: counts.unexpected_complaints,
+        ..Default::default()
+    };
     v1::Counts {
+        bounce_rate: Some(v1::Share { part: bounced, whole: ended }),
+        complaint_rate: Some(share::to_wire(feedback.complaint_share())),
         recipients,
         accepted: recipients - of(State::NotQueued),
         queued: of(State::Queued),
         deferred: of(State::Deferred),
         delivered: of(State::Delivered),
-        bounced: of(State::Bounced) + of(State::BouncedLate),
+        bounced,
         expired: of(State::Expired),
         quarantined: of(State::Quarantined),
         cancelled: of(State::Cancelled),

@@ -8,13 +8,15 @@ use access::refusal::violations::{Violations, quoted};
 use access::refusal::{Reason, Refusal};
 use api::v1::submit_request::Content;
 use api::v1::{MessageParts, SubmitRequest, SubmittedRecipient};
-use model::{Address, AddressError};
+use model::{Address, AddressError, mailboxes};
 
 use crate::content::compose::{named_recipient, to_field};
 
 /// The bytes of detailed errors for one message. Further addresses get a short text, because
 /// clients cannot read a very large answer.
 const DETAIL_BUDGET: usize = 900;
+const NO_ADDRESS: &str = "is not an address";
+const INVALID_VALUES: &str = "has invalid values";
 /// An answer repeats at most this many characters of a malformed address.
 const MAX_ECHOED_CHARS: usize = 254;
 
@@ -24,13 +26,17 @@ pub(crate) struct RequestedRecipients {
     all: Vec<RequestedRecipient>,
     /// The To field of each recipient with a display name.
     to_fields: HashMap<Address, String>,
+    /// The addresses that the request spells differently, as it does.
+    originals: HashMap<Address, String>,
+    /// The part of [`DETAIL_BUDGET`] that is used.
+    detail_bytes: usize,
 }
 
 #[derive(Debug)]
 enum RequestedRecipient {
     /// An index into the valid addresses. Repeated addresses share one.
     Address(usize),
-    /// The address is malformed.
+    /// The address is malformed, or its personalization is invalid.
     Refused(SubmittedRecipient),
 }
 
@@ -51,6 +57,41 @@ impl RequestedRecipients {
         self.all.iter().map(answer).collect()
     }
 
+    /// Refuses each recipient for which `check` fails, and removes it from `addresses`. `check` gets its index in the
+    /// request. Adds violations only if no recipient is left.
+    pub(crate) fn retain(
+        &mut self,
+        addresses: &mut Vec<Address>,
+        mut check: impl FnMut(usize, &Address) -> Result<(), String>,
+        violations: &mut Violations,
+    ) {
+        let all = std::mem::take(addresses);
+        let (mut kept, mut problems) = (HashMap::new(), Vec::new());
+        for (index, requested) in self.all.iter_mut().enumerate() {
+            let RequestedRecipient::Address(at) = requested else { continue };
+            let address = &all[*at];
+            if let Err(problem) = check(index, address) {
+                let refused =
+                    refused(&address.to_string(), &problem, INVALID_VALUES, &mut self.detail_bytes);
+                *requested = RequestedRecipient::Refused(refused);
+                problems.push((index, problem));
+                continue;
+            }
+            *at = *kept.entry(address).or_insert_with(|| {
+                addresses.push(address.clone());
+                addresses.len() - 1
+            });
+        }
+        for (index, problem) in problems.into_iter().filter(|_| addresses.is_empty()) {
+            violations.add(format!("personalizations[{index}]"), problem);
+        }
+    }
+
+    /// The address as the request has it, if that differs: applications look their readers up by it.
+    pub(crate) fn original(&self, recipient: &Address) -> Option<&str> {
+        self.originals.get(recipient).map(String::as_str)
+    }
+
     /// The To field of a recipient's own copy.
     pub(crate) fn to_field(&self, recipient: &Address) -> String {
         let named = self.to_fields.get(recipient).cloned();
@@ -58,8 +99,12 @@ impl RequestedRecipients {
     }
 }
 
-/// Sets the recipients of a message in parts to its To, Cc and Bcc, unless the request names them.
+/// Sets the recipients of a message in parts to those of its personalizations, or else to its To, Cc and Bcc, unless the
+/// request names them.
 pub(crate) fn default_recipients(request: &mut SubmitRequest) {
+    if request.recipients.is_empty() {
+        request.recipients = request.personalizations.iter().map(|one| one.to.clone()).collect();
+    }
     if let Some(Content::Parts(parts)) = &mut request.content
         && request.recipients.is_empty()
     {
@@ -68,16 +113,18 @@ pub(crate) fn default_recipients(request: &mut SubmitRequest) {
     }
 }
 
-/// Parses `texts` and removes duplicates. Adds violations only if no address is valid. Only a message with `parts`
-/// can have display names.
+/// Parses `texts` and removes duplicates. Adds violations only if no address is valid. `path` names the field with this
+/// index.
 pub(crate) fn recipients(
     texts: &[String],
+    path: impl Fn(usize) -> String,
     parts: Option<&MessageParts>,
     violations: &mut Violations,
 ) -> (Vec<Address>, RequestedRecipients) {
     if texts.is_empty() {
-        let place = parts.map_or("", |_| ", here or in to, cc or bcc");
-        violations.add("recipients", format!("is empty; give at least one address{place}"));
+        let place = parts.map_or("the message's To, Cc or Bcc", |_| "to, cc or bcc");
+        violations
+            .add("recipients", format!("is empty; give at least one address, here or in {place}"));
     }
     if parts.is_some_and(|parts| !parts.bcc.is_empty()) {
         let problem = "cannot be combined with recipients; add its addresses to recipients";
@@ -89,7 +136,7 @@ pub(crate) fn recipients(
     let parse = |(index, text)| {
         let text: &String = text;
         Address::accept(text).or_else(|problem| {
-            let may_have_name = is_shown(index, text) || (parts.is_some() && text.contains('<'));
+            let may_have_name = is_shown(index, text) || text.contains('<');
             let named = may_have_name.then(|| named_recipient(text));
             let (address, field) = named.flatten().ok_or(problem)?;
             to_fields.entry(address.clone()).or_insert(field);
@@ -99,37 +146,52 @@ pub(crate) fn recipients(
     let read: Vec<Result<Address, AddressError>> = texts.iter().enumerate().map(parse).collect();
     let has_addresses = read.iter().any(Result::is_ok);
     let mut addresses = Vec::with_capacity(texts.len());
-    let mut known = HashMap::with_capacity(texts.len());
+    let (mut known, mut originals) = (HashMap::with_capacity(texts.len()), HashMap::new());
     let (mut requested, mut detail_bytes) = (Vec::with_capacity(texts.len()), 0);
     for (index, (text, read)) in texts.iter().zip(read).enumerate() {
         requested.push(match read {
             Ok(address) => {
                 let at = known.entry(address).or_insert_with_key(|address| {
+                    originals.extend(original(text, address).map(|it| (address.clone(), it)));
                     addresses.push(address.clone());
                     addresses.len() - 1
                 });
                 RequestedRecipient::Address(*at)
             }
-            Err(problem) if has_addresses => {
-                RequestedRecipient::Refused(refused(text, &problem, &mut detail_bytes))
-            }
+            Err(problem) if has_addresses => RequestedRecipient::Refused(refused(
+                text,
+                &problem.to_string(),
+                NO_ADDRESS,
+                &mut detail_bytes,
+            )),
             // The check of its header field reports it.
             Err(_) if is_shown(index, text) => continue,
             Err(problem) => {
                 let problem = format!("{} {problem}", quoted(text));
-                violations.add(format!("recipients[{index}]"), problem);
+                violations.add(path(index), problem);
                 continue;
             }
         });
     }
     let all = requested;
-    (addresses, RequestedRecipients { all, to_fields })
+    (addresses, RequestedRecipients { all, to_fields, originals, detail_bytes })
 }
 
-fn refused(text: &str, problem: &AddressError, detail_bytes: &mut usize) -> SubmittedRecipient {
-    let mut detail = problem.to_string();
+/// The address in `text`, if it is not spelled like `address`, which was read from it.
+fn original(text: &str, address: &Address) -> Option<String> {
+    let usual = address.to_string();
+    if text == usual {
+        return None;
+    }
+    let given = mailboxes(text).pop()?.address;
+    (given != usual && given.len() <= MAX_ECHOED_CHARS).then_some(given)
+}
+
+/// The answer for `text`: its `problem`, or else the `short` form of it.
+fn refused(text: &str, problem: &str, short: &str, detail_bytes: &mut usize) -> SubmittedRecipient {
+    let mut detail = problem;
     if *detail_bytes + detail.len() > DETAIL_BUDGET {
-        detail = "is not an address".to_owned();
+        detail = short;
     } else {
         *detail_bytes += detail.len();
     }
@@ -149,7 +211,8 @@ mod tests {
     fn read(texts: &[&str]) -> Result<(Vec<Address>, RequestedRecipients), String> {
         let mut violations = Violations::default();
         let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
-        let found = recipients(&texts, None, &mut violations);
+        let found =
+            recipients(&texts, |index| format!("recipients[{index}]"), None, &mut violations);
         let found = violations.finish(Some(found));
         found.map_err(|refused| refused.message().to_owned())
     }
@@ -171,6 +234,14 @@ mod tests {
         let error = answers[1].error.as_ref().unwrap();
         assert_eq!(error.detail, "has no '@'; write local-part@domain");
         assert_eq!(error.code, Code::InvalidArgument as i32);
+    }
+
+    #[test]
+    fn an_address_that_is_spelled_differently_is_remembered() {
+        let (addresses, requested) =
+            read(&["Ann <ann@X.example>", "Bob <bob@x.example>", "eve@bücher.example"]).unwrap();
+        let originals = Vec::from_iter(addresses.iter().map(|address| requested.original(address)));
+        assert_eq!(originals, [Some("ann@X.example"), None, Some("eve@bücher.example")]);
     }
 
     #[test]

@@ -240,9 +240,12 @@ fn configuration(
         include_str!("postrider.toml.in"),
         restart = wiring.restart,
         hostname = answers.hostname,
+        domain = answers.domain,
+        contacts = String::from_iter(
+            answers.contact.iter().map(|it| toml::Value::from(it.to_string()).to_string())
+        ),
         nats_url = wiring.nats_url,
         nats_monitor = wiring.nats_monitor,
-        ready_bytes = limits.ready_bytes,
         event_bytes = limits.event_bytes,
         redis_url = wiring.redis_url,
         database_url = toml::Value::from(wiring.database_url.as_str()),

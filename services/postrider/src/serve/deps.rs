@@ -7,11 +7,12 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use control::{DomainDeps, SuppressionDeps};
 use futures_util::FutureExt as _;
+use ingest::OwnSender;
 use message_log::MessageLog;
 use model::{Domain, SystemClock};
 use queue::{Queue, SetupError};
 use records::Records;
-use redis_state::{History, Persistence};
+use redis_state::{History, Persistence, WrongKind};
 use runtime::{Shutdown, Tasks};
 use signing::Sealer;
 use suppression::Suppressions;
@@ -113,14 +114,29 @@ where
     }
 }
 
-/// Connects to Redis. Does not wait for an unreachable server. Refuses one that is too old or that
+/// Connects to Redis. Does not wait for an unreachable server. Refuses one that is of the wrong kind, is too old, or
 /// evicts keys.
 pub(crate) async fn history(config: &Config) -> anyhow::Result<History> {
     let settings = redis_state::Settings {
-        retention: config.redis.retention,
+        retention: config.timeline_retention(),
         ..redis_state::Settings::for_cell(config.redis.cell.clone())
     };
     let history = History::connect(&config.redis.url, settings).context("use redis.url")?;
+    match history.wrong_kind().await {
+        Ok(Some(WrongKind::Cluster)) => bail!(
+            "the Redis at redis.url is a Redis Cluster, which Postrider cannot use: mail would be sent twice, and limits \
+             would not be shared; use one primary, with Sentinel or a managed service for failover"
+        ),
+        Ok(Some(WrongKind::Sentinel)) => bail!(
+            "the Redis at redis.url is a Sentinel; write redis+sentinel://host1:26379,host2:26379/NAME, with the NAME of \
+             the primary"
+        ),
+        // A process must be able to start in the middle of a failover.
+        Ok(Some(WrongKind::Replica)) => tracing::warn!(
+            "the Redis at redis.url is a replica, going on without it until it takes writes"
+        ),
+        Ok(None) | Err(_) => {}
+    }
     if let Ok(Some(version)) = history.outdated_version().await {
         bail!(
             "the Redis at redis.url has version {version}, which lacks necessary commands: mail would be sent twice; \
@@ -174,8 +190,12 @@ pub(crate) fn message_log(config: &Config) -> Option<MessageLog> {
 /// The limits all workers share, with the heartbeat running in `tasks`.
 pub(crate) fn throttle(config: &Config, tasks: &Tasks) -> anyhow::Result<Throttle> {
     let settings = throttle::Settings::for_worker(config.redis.cell.clone(), process_name());
-    let (throttle, heartbeat) =
-        Throttle::connect(&config.redis.url, settings).context("use redis.url")?;
+    let address = redis_state::Address::parse(&config.redis.url).context("use redis.url")?;
+    let locate = move || {
+        let address = address.clone();
+        async move { address.primary().await }.boxed()
+    };
+    let (throttle, heartbeat) = Throttle::connect_through(Box::new(locate), settings);
     // It ends when the last clone of the throttle is dropped.
     tasks.spawn_vital("throttle heartbeat", heartbeat.map(Ok));
     Ok(throttle)
@@ -192,16 +212,18 @@ pub(crate) async fn api(
     let history = history(config).await?;
     await_keys(&history, shutdown).await;
     let domains = domains(config)?;
+    let log = message_log(config);
     let ingest = ingest::Deps {
         queue: records.queue().clone(),
         records: records.clone(),
         history: history.clone(),
-        has_log: config.message_log.is_some(),
+        log: log.clone(),
         clock: Arc::new(SystemClock),
         links: config.feedback.tracking_url.clone().zip(link_keys(config, &[])?),
         unsubscribe_url: config.feedback.unsubscribe_url.clone(),
         sealer: domains.sealer.clone(),
         dns: Arc::clone(&domains.dns),
+        own_sender: own_sender(config),
         suppressions: suppressions.clone(),
         health: observed.health.of("ingest"),
         metrics: observed.metrics.clone(),
@@ -211,16 +233,28 @@ pub(crate) async fn api(
         queue: records.queue().clone(),
         records: records.clone(),
         history,
-        log: message_log(config),
+        log,
         clock: Arc::new(SystemClock),
         domains,
         suppressions: SuppressionDeps { known: suppressions.clone(), rules: config.suppression },
         webhook_addresses: config.events.webhooks.dialable(),
         has_unsubscribe_page: config.feedback.unsubscribe_url.is_some(),
+        notices: config.notices.settings.clone(),
         longest_stay: config.ingest.longest_stay(),
         metrics: observed.metrics.clone(),
     };
     Ok((ingest, control))
+}
+
+/// The From address of Postrider's own mail.
+fn own_sender(config: &Config) -> OwnSender {
+    if let Some(from) = config.notices.from.clone() {
+        return OwnSender::Chosen(from);
+    }
+    let host = config.domains.publishing.as_ref().map(|names| names.return_path_host.clone());
+    let host = host.or_else(|| config.delivery.ehlo_name.clone());
+    let host = host.filter(|host| host.parse::<Domain>().is_ok());
+    OwnSender::Postmaster(host.unwrap_or_else(|| "postrider.internal".to_owned()))
 }
 
 /// The dependencies for sending domains. Their records are checked with delivery's DNS servers.
@@ -253,6 +287,8 @@ pub(crate) async fn delivery(
         suppressions,
         sealer: config.domains.sealer()?,
         return_path_keys: return_path(config, &[])?.map(|(_, keys)| keys),
+        // Ingest and feedback refuse to start without these keys. A worker can still send.
+        link_keys: link_keys(config, &[]).ok().flatten(),
         unsubscribe_url: config.feedback.unsubscribe_url.clone(),
         hook,
         health: observed.health.of("delivery"),

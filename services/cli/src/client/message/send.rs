@@ -1,5 +1,9 @@
 //! `postrider send`: submits one message.
 
+mod calls;
+mod recipients;
+
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -11,6 +15,9 @@ use api::v1::{
 use clap::Args;
 use tonic::Code;
 
+use self::calls::send_to_all;
+use self::recipients::{Recipients, placeholder};
+use crate::client::args::csv_file;
 use crate::client::args::time::{parse_time, time_or_duration};
 use crate::client::{ApiClient, ClassArg, CommonArgs, Output};
 use crate::print::{EXIT_LATER, EXIT_REFUSED, print, print_stderr, refused};
@@ -22,9 +29,18 @@ pub struct SendArgs {
     #[arg(long, required_unless_present = "raw")]
     from: Option<String>,
 
-    /// Recipient. Repeat it for more. Recipients do not see each other.
-    #[arg(long, required = true, value_name = "ADDRESS")]
+    /// Recipient. Repeat it for more. Recipients do not see each other. Default with --raw: its To, Cc and Bcc.
+    #[arg(long, required_unless_present_any = ["raw", "recipients"], value_name = "ADDRESS")]
     to: Vec<String>,
+
+    /// CSV file with a line for each recipient; "-" is standard input. The column "email" has the addresses. In the
+    /// message, {{name}} stands for the recipient's value in the column "name".
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["to", "raw"])]
+    recipients: Option<PathBuf>,
+
+    /// Column of --recipients whose values are HTML. Other values are escaped in --html. Repeat it for more columns.
+    #[arg(long, value_name = "COLUMN", conflicts_with_all = ["to", "raw"])]
+    unescaped: Vec<String>,
 
     /// Subject.
     #[arg(long, default_value = "", conflicts_with = "raw")]
@@ -46,9 +62,9 @@ pub struct SendArgs {
     #[arg(long, value_name = "FIELD", conflicts_with = "raw")]
     header: Vec<String>,
 
-    /// Address for replies (Reply-To).
+    /// Address for replies (Reply-To). Repeat it for more.
     #[arg(long, value_name = "ADDRESS", conflicts_with = "raw")]
-    reply_to: Option<String>,
+    reply_to: Vec<String>,
 
     /// Complete message (RFC 5322), from a file or a pipe; "-" is standard input.
     #[arg(long, value_name = "FILE")]
@@ -58,12 +74,12 @@ pub struct SendArgs {
     #[arg(long, value_name = "ADDRESS")]
     sender: Option<String>,
 
-    /// Transactional mail goes before bulk mail. Default: bulk if a header field says so (Precedence: bulk, List-Id,
-    /// List-Unsubscribe-Post), otherwise transactional.
+    /// Transactional mail goes before bulk mail. Default: the class of the API key. Without one, bulk if a header field
+    /// says so (Precedence: bulk, List-Id, List-Unsubscribe-Post), otherwise transactional.
     #[arg(long, value_enum)]
     class: Option<ClassArg>,
 
-    /// Tag that every event of the message will have, name=value. Repeat it for more tags.
+    /// Tag that every event of the message will have: name=value, or only a name. Repeat it for more tags.
     #[arg(long, value_name = "TAG")]
     tag: Vec<String>,
 
@@ -96,6 +112,10 @@ pub struct SendArgs {
     #[arg(long)]
     require_tls: bool,
 
+    /// Check the message and its recipients, but send nothing.
+    #[arg(long)]
+    dry_run: bool,
+
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -103,8 +123,23 @@ pub struct SendArgs {
 /// Submits, and prints the ids. Exit codes: 0 accepted, 2 refused, 75 not accepted now.
 pub(crate) async fn run(args: &SendArgs) -> anyhow::Result<ExitCode> {
     let request = request(args).map_err(refused)?;
-    let call = async |client: &ApiClient| client.submission().submit(request).await;
-    args.common.run(call, |response, output| Ok(show(response.get_ref(), output))).await
+    let recipients = args.recipients.as_deref().map(|file| read_recipients(file, &request));
+    let (recipients, output) = (recipients.transpose().map_err(refused)?, args.common.output);
+    let send = async |client: &ApiClient| {
+        let exit_code = match &recipients {
+            Some(recipients) => send_to_all(client, &request, recipients, output).await?,
+            None => show(client.submission().submit(request).await?.get_ref(), output),
+        };
+        if args.dry_run {
+            print_stderr("This was a dry run: nothing is sent.");
+        }
+        Ok(ExitCode::from(exit_code))
+    };
+    args.common.server.run(send).await
+}
+
+fn read_recipients(file: &Path, message: &SubmitRequest) -> anyhow::Result<Recipients> {
+    Recipients::read(csv_file::open(file)?, message).with_context(|| file.display().to_string())
 }
 
 fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
@@ -118,9 +153,8 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         None => Content::Parts(parts(args)?),
     };
     let tag = |text: &String| {
-        let (name, value) =
-            text.split_once('=').with_context(|| format!("--tag {text:?} is not name=value"))?;
-        Ok((name.to_owned(), value.to_owned()))
+        let (name, value) = text.split_once('=').unwrap_or((text, ""));
+        (name.to_owned(), value.to_owned())
     };
     Ok(SubmitRequest {
         class: class.into(),
@@ -128,14 +162,18 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         recipients: args.to.clone(),
         content: Some(content),
         lifetime_seconds: 0,
-        tags: args.tag.iter().map(tag).collect::<anyhow::Result<_>>()?,
+        tags: args.tag.iter().map(tag).collect(),
         campaign: args.campaign.clone().unwrap_or_default(),
         list: args.list.clone().unwrap_or_default(),
         pool: args.pool.clone().unwrap_or_default(),
         idempotency_key: args.idempotency_key.clone().unwrap_or_default(),
         send_at: send_at(args)?.map(api::timestamp_to_wire),
         require_tls: args.require_tls,
+        dry_run: args.dry_run,
         tracking: args.track,
+        personalizations: Vec::new(),
+        default_values: BTreeMap::new(),
+        unescaped_placeholders: args.unescaped.iter().map(|column| placeholder(column)).collect(),
     })
 }
 
@@ -165,7 +203,7 @@ fn parts(args: &SendArgs) -> anyhow::Result<MessageParts> {
     };
     Ok(MessageParts {
         from: args.from.clone().unwrap_or_default(),
-        reply_to: args.reply_to.clone().unwrap_or_default(),
+        reply_to: args.reply_to.clone(),
         subject: args.subject.clone(),
         text: args.text.clone().unwrap_or_default(),
         html: args.html.clone().unwrap_or_default(),
@@ -204,7 +242,7 @@ fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Prints the ids. A failure to print does not change the exit code, or a retry would send the message twice.
-fn show(response: &SubmitResponse, output: Output) -> ExitCode {
+fn show(response: &SubmitResponse, output: Output) -> u8 {
     if let Err(error) = output.message(response, |response| print(to_text(response))) {
         print_stderr(format!("accepted {}, but: {error:#}", response.message_id));
     }
@@ -215,16 +253,16 @@ fn show(response: &SubmitResponse, output: Output) -> ExitCode {
 const FINAL: [i32; 2] = [Code::InvalidArgument as i32, Code::FailedPrecondition as i32];
 
 /// Whether all were accepted; if not, whether to try again or to change something first.
-fn exit_code(response: &SubmitResponse) -> ExitCode {
+fn exit_code(response: &SubmitResponse) -> u8 {
     let recipients = response.recipients.iter();
     let codes: Vec<i32> =
         recipients.filter_map(|recipient| Some(recipient.error.as_ref()?.code)).collect();
     if codes.is_empty() {
-        ExitCode::SUCCESS
+        0
     } else if codes.iter().all(|code| FINAL.contains(code)) {
-        ExitCode::from(EXIT_REFUSED)
+        EXIT_REFUSED
     } else {
-        ExitCode::from(EXIT_LATER)
+        EXIT_LATER
     }
 }
 

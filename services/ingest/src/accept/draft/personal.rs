@@ -1,0 +1,155 @@
+//! A message with values, tags and header fields for each recipient (ADR 75).
+//!
+//! The body is one [`Template`] for all. A recipient's job has only its values, and the header fields that differ.
+//!
+//! Invariant: each copy is built once at the door, so a worker meets no value that it cannot fill in. It is built again
+//! for its job and not kept, because all copies together can be a thousand times the size of their request.
+
+mod copy;
+mod form;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use access::refusal::violations::Violations;
+use api::v1::Personalization;
+use bytes::Bytes;
+use model::{Address, Labels, MessageSummary};
+use tracking::Rewriter;
+
+pub(super) use self::copy::OwnCopy;
+pub(super) use self::form::Form;
+use crate::config::Config;
+use crate::content::summary::short_line;
+use crate::content::template::Template;
+
+/// The most bytes that values may add to the body of a copy. A worker does not reserve memory for them.
+const GROWTH_LIMIT: usize = 512 << 10;
+
+/// The personalizations of a message.
+#[derive(Debug)]
+pub(crate) struct Personal {
+    source: Arc<Source>,
+    pub(super) template: Template,
+    readers: HashMap<Address, Reader>,
+}
+
+/// All that templates and copies are built from.
+#[derive(Debug)]
+pub(crate) struct Source {
+    form: Form,
+    /// The message with its placeholders. Of the header fields that differ, it has only the subject.
+    message: Bytes,
+}
+
+impl Source {
+    /// The body to store. A `rewriter` adds tracking.
+    pub(crate) fn template(&self, rewriter: Option<Rewriter>) -> Template {
+        let message = self.form.without_varying_subject(&self.message);
+        Template::cut(message, &self.form.placeholders, &self.form.unescaped, rewriter)
+    }
+}
+
+/// A recipient whose copy is valid.
+#[derive(Debug)]
+struct Reader {
+    /// The index of its personalization.
+    index: usize,
+    /// The subject for its events, if subjects differ.
+    subject: Option<String>,
+    /// The bytes that its header fields and values add to the template.
+    added_bytes: usize,
+}
+
+impl Personal {
+    /// Makes the template of `message`, which was built from the parts that `form` has left. It has no recipients yet.
+    pub(super) fn new(form: Form, message: Bytes, violations: &mut Violations) -> Self {
+        let source = Arc::new(Source { form, message });
+        let template = source.template(None);
+        if source.form.has_blanks && template.variables.is_empty() {
+            let problem = "make the body a file or sign it, so its placeholders cannot be filled in; remove \
+                           Content-Disposition or ARC-Message-Signature";
+            violations.add("parts.headers", problem);
+        }
+        Self { source, template, readers: HashMap::new() }
+    }
+
+    /// Adds the recipient with this `index` if its copy is valid. `labels` are those of the message. The error says what is
+    /// wrong.
+    pub(super) fn add(
+        &mut self,
+        index: usize,
+        address: &Address,
+        labels: &Labels,
+        config: &Config,
+    ) -> Result<(), String> {
+        let (form, variables) = (&self.source.form, &self.template.variables);
+        let given = &form.personalizations[index];
+        if let Some(first) = self.readers.get(address) {
+            let problem = "is listed again with other contents; send this copy in another call";
+            let is_same = are_alike(&form.personalizations[first.index], given);
+            return if is_same { Ok(()) } else { Err(problem.to_owned()) };
+        }
+        let mut violations = Violations::default();
+        let copy = OwnCopy::build(form, given, labels, variables, &mut violations);
+        let sizes =
+            variables.iter().zip(&copy.values).map(|(variable, value)| variable.size(value));
+        let growth: usize = sizes.sum();
+        let added_bytes = growth + copy.fields.len();
+        if growth > GROWTH_LIMIT {
+            let problem = format!(
+                "add {growth} bytes to the message, more than {GROWTH_LIMIT}; shorten them, or use them less often"
+            );
+            violations.add("values", problem);
+        } else if (self.template.size + added_bytes) as u64 > config.max_message_size.0 {
+            let problem = "make the message larger than this server allows (ingest.max_message_size); shorten them";
+            violations.add("values", problem);
+        }
+        violations.finish(Some(())).map_err(|refusal| refusal.message().to_owned())?;
+        let subject = copy.subject.as_deref().map(short_line);
+        self.readers.insert(address.clone(), Reader { index, subject, added_bytes });
+        Ok(())
+    }
+
+    pub(crate) fn source(&self) -> Arc<Source> {
+        Arc::clone(&self.source)
+    }
+
+    /// The message with its placeholders.
+    pub(super) fn submitted(&self) -> &Bytes {
+        &self.source.message
+    }
+
+    /// The most bytes that any recipient adds to the template.
+    pub(crate) fn most_added_bytes(&self) -> usize {
+        self.readers.values().map(|reader| reader.added_bytes).max().unwrap_or_default()
+    }
+
+    /// Makes the `summary` of the message that of a recipient's copy.
+    pub(super) fn describe(&self, address: &Address, summary: &mut MessageSummary) {
+        let Some(reader) = self.readers.get(address) else { return };
+        summary.size = (self.template.size + reader.added_bytes) as u64;
+        if let Some(subject) = &reader.subject {
+            summary.subject.clone_from(subject);
+        }
+    }
+
+    pub(super) fn hide_subjects(&mut self) {
+        self.readers.values_mut().for_each(|reader| reader.subject = None);
+    }
+
+    /// The parts of a recipient's copy that are its own. `labels` are those of the message.
+    pub(super) fn copy(&self, address: &Address, labels: &Labels) -> Option<OwnCopy> {
+        let (form, checked) = (&self.source.form, &mut Violations::default());
+        let given = &form.personalizations[self.readers.get(address)?.index];
+        Some(OwnCopy::build(form, given, labels, &self.template.variables, checked))
+    }
+}
+
+/// Whether they differ at most in the spelling of their address.
+fn are_alike(one: &Personalization, other: &Personalization) -> bool {
+    let Personalization { to: _, values, tags, headers, subject } = one;
+    (values, tags, headers, subject) == (&other.values, &other.tags, &other.headers, &other.subject)
+}
