@@ -37,6 +37,7 @@ use crate::message::own_copy::Copier;
 use crate::message::signatures::Signatures;
 use crate::metrics::{self, Tally};
 use crate::policy::Policies;
+use crate::problems;
 use crate::pull::intake::Intake;
 use crate::pull::owned_lanes::OwnedLanes;
 use crate::session::outgoing::Hook;
@@ -44,6 +45,7 @@ use crate::session::refusal_warnings::RefusalWarnings;
 use crate::session::sender::Sender;
 use crate::session::standings::Standings;
 use crate::settle::failures::FailureRecorder;
+use crate::settle::troubles::Troubles;
 use crate::settle::{MAX_OVERFLOW_WRITES, QUEUE_FLUSH_TIMEOUT, REDIS_FLUSH_TIMEOUT, Settler};
 use crate::sites::Sites;
 use crate::sources::Sources;
@@ -100,6 +102,8 @@ impl Delivery {
         let Self { config, deps, connector } = self;
         let (queue, history) = (deps.queue.clone(), deps.history.clone());
         let (health, measured) = (deps.health.clone(), deps.metrics.clone());
+        let list = deps.records.problems().clone();
+        let dns = routing::Records::new(config.dns_servers.clone()).context("prepare DNS")?;
         let tasks = Tasks::new(shutdown.child());
         let (background, queue_state) =
             Background::start(&queue, &deps.records, tasks.shutdown()).await;
@@ -111,6 +115,7 @@ impl Delivery {
         let bodies = intake.settler.bodies.clone();
         tasks.keep_draining("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
         serve_inspection(&queue, &intake, members, &measured, &tasks);
+        tasks.keep("report problems", problems::report(Arc::clone(&intake), dns, list));
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
         observe(&queue, sites.clone(), health, measured, &tasks);
@@ -209,6 +214,7 @@ async fn assemble(
         tally: Tally::new(&metrics, config.named_providers()),
         traces,
         traffic: Arc::default(),
+        troubles: Troubles::default(),
         shutdown: tasks.shutdown().clone(),
     });
     let directory = queue_state.directory;

@@ -13,6 +13,7 @@
 //!
 //! - `certificate`: the TLS certificates of all listeners, from files or by ACME.
 //! - `site`: the public port, which also serves the console and links.
+//! - `problems`: the problems of NATS and Redis, for the list of problems.
 //! - `audit`: records who has changed or exported what.
 //! - `bounce_mail`: notifies SMTP senders of messages that failed later.
 //! - `own_mail`: queues the mail that control has written, such as notices.
@@ -30,6 +31,7 @@ mod grpc;
 mod http;
 pub mod metrics;
 mod own_mail;
+mod problems;
 mod service;
 mod site;
 mod smtp;
@@ -37,5 +39,6 @@ mod smtp;
 pub use certificate::check_certificate;
 pub use http::openapi;
 pub use own_mail::OwnSender;
+pub use problems::storage_problem;
 pub use service::{Deps, Ingest};
 pub use site::Neighbours;

@@ -125,7 +125,6 @@ impl Ingest {
             directory,
             keys,
             memory: Arc::new(Memory::new(config.memory)),
-            health: deps.health.clone(),
             own_mail: self.own_mail.0.clone(),
         }
     }

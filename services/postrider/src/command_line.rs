@@ -66,7 +66,7 @@ enum Verb {
 /// The commands that look after an installation, on its machine.
 #[derive(Debug, Subcommand)]
 enum Tool {
-    /// Check everything that a service needs. Says what to correct. Run it on the machine of the service.
+    /// Show the current problems, and check everything that a service needs. Says what to correct. Run it on the machine of the service.
     Doctor(doctor::DoctorArgs),
     /// Write a backup while mail flows. It has the configuration, secrets, records and message log, but no waiting mail.
     Backup(backup::BackupArgs),

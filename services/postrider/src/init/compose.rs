@@ -56,6 +56,8 @@ pub(super) fn wiring(
     );
     Ok(Wiring {
         storage,
+        // The root of a container is on the same disk as the volumes.
+        disks: vec!["/".into()],
         nats_url: nats.url().replace("@0.0.0.0:", "@nats:"),
         nats_monitor: "nats:8222".to_owned(),
         redis_url: format!("redis://:{}@redis:6379", passwords.redis),

@@ -46,6 +46,8 @@ pub(super) struct Passwords<'a> {
 pub(super) struct Wiring {
     /// The storage limit of NATS.
     pub(super) storage: ByteSize,
+    /// The directories whose disks Postrider watches.
+    pub(super) disks: Vec<PathBuf>,
     pub(super) nats_url: String,
     pub(super) nats_monitor: String,
     pub(super) redis_url: String,
@@ -236,10 +238,12 @@ fn configuration(
 ) -> anyhow::Result<String> {
     let mut limits = RawNats::default();
     disk::fit_settings(&mut limits, wiring.storage)?;
+    let disks = wiring.disks.iter().map(|dir| dir.display().to_string());
     let text = format!(
         include_str!("postrider.toml.in"),
         restart = wiring.restart,
         hostname = answers.hostname,
+        disks = toml::Value::from(Vec::from_iter(disks)),
         domain = answers.domain,
         contacts = String::from_iter(
             answers.contact.iter().map(|it| toml::Value::from(it.to_string()).to_string())

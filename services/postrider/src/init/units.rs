@@ -52,8 +52,10 @@ pub(super) fn wiring(
         File::new(place.file(REDIS_CONFIG), Access::Service(place.uid), &redis)?,
     ];
     files.extend(all(machine, storage)?);
+    let disks = [machine.nats_dir(), machine.redis_dir()].into_iter().chain(machine.postgres_dir());
     Ok(Wiring {
         storage,
+        disks: disks.chain([place.backup_dir.clone()]).collect(),
         nats_url: nats.url(),
         nats_monitor: nats.monitor.to_string(),
         redis_url: format!("{}?pass={}", local::redis::url(&machine.redis_dir())?, passwords.redis),
