@@ -18,6 +18,7 @@ mod screening;
 pub(crate) mod store;
 mod summary;
 mod suppressed;
+pub(crate) mod unsubscribe;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,6 +45,7 @@ use self::readiness::Readiness;
 use self::store::copy_memory::CopyMemory;
 use self::store::lane_chooser::LaneChooser;
 use self::store::published::answers;
+use self::unsubscribe::MissingLinks;
 use crate::config::Config;
 use crate::content::envelope::with_envelope;
 use crate::content::options::with_options;
@@ -84,6 +86,7 @@ pub(crate) struct Acceptor {
     pub(crate) traces: Traces,
     /// `None`: the installation has no address for tracked links.
     pub(crate) links: Option<Links>,
+    pub(crate) missing_links: MissingLinks,
     pub(crate) directory: records::Directory<DirectoryRecord>,
 }
 
@@ -142,7 +145,8 @@ impl Acceptor {
         self.store_suppressed_failures(&draft, &origin, &screened).await;
         self.complete_key(&draft, &recipients).await;
         let message_id = draft.id.to_string();
-        let warnings = warning.into_iter().chain(untracked);
+        let no_link = self.missing_links.report(&draft, warning.is_none());
+        let warnings = warning.into_iter().chain(untracked).chain(no_link);
         Ok(SubmitResponse {
             message_id,
             recipients: draft.requested.answers(recipients),

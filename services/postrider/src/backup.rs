@@ -26,10 +26,9 @@ use runtime::Shutdown;
 use self::archive::{FORMAT, Writer};
 use self::shelf::Shelf;
 use crate::config::Config;
+use crate::serve::backups::STATUS;
 use crate::serve::{self, deps};
 
-/// The key of the record that says how the latest backups went.
-pub(crate) const STATUS: &str = "status";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often `--daily` looks whether a backup is due. The first look waits for the servers, too.
 const DAILY_PAUSE: Duration = Duration::from_secs(10 * 60);

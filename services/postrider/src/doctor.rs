@@ -2,6 +2,7 @@
 //!
 //! Changes nothing, except that it creates missing tables of the message log. Each result has one sentence about the problem, and one about what to do.
 
+mod checklist;
 mod database;
 mod files;
 mod network;
@@ -83,17 +84,18 @@ impl Finding {
 
 /// Exit codes: 0 nothing is bad, 1 something is.
 pub(crate) async fn run(config: &Config, args: &DoctorArgs) -> anyhow::Result<ExitCode> {
-    let (queue, listed, redis, log, network) = tokio::join!(
+    let (queue, listed, redis, log, network, checklist) = tokio::join!(
         with_timeout("nats", servers::nats(config)),
         problems::check(config),
         with_timeout("redis", servers::redis(config)),
         database::check(config),
         ways_out(config, &args.to),
+        checklist::check(config),
     );
     // They are also known while no process runs.
     let own = Machine::of(config).with_ingest(config).with_delivery(config).problems();
     let own = own.into_iter().map(Finding::of).collect();
-    let parts = [files::check(config), queue, redis, log, network, own, listed];
+    let parts = [files::check(config), queue, redis, log, network, checklist, own, listed];
     let mut findings: Vec<Finding> = parts.into_iter().flatten().collect();
     let mut shown = HashSet::new();
     findings.retain(|finding| finding.problem.clone().is_none_or(|id| shown.insert(id)));

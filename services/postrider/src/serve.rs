@@ -1,5 +1,6 @@
 //! Runs services until a signal ends them.
 
+pub(crate) mod backups;
 pub(crate) mod deps;
 pub mod health_port;
 pub(crate) mod machine;
@@ -89,6 +90,7 @@ pub(crate) async fn ingest(
         &background,
     );
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
+    backups::watch(&config, &records).await;
     let (deps, control) = deps::api(&config, &records, &suppressions, &observed, &shutdown).await?;
     let ingest = Ingest::bind(config.ingest, deps).await?;
     let ended = serve_api(ingest, control, shutdown).await;
@@ -287,6 +289,7 @@ async fn services(
         background.spawn_vital("egress", egress.run(observed.health.of("egress"), until));
     }
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
+    backups::watch(&config, &records).await;
     let (ingest_deps, control) =
         deps::api(&config, &records, &suppressions, &observed, &shutdown).await?;
     let mut ingest = Ingest::bind(config.ingest.clone(), ingest_deps).await?;

@@ -272,4 +272,20 @@ kinds! {
         "A tenant has used about 80 % of its share of the suppression list.",
         "Once it is used up, the tenant's keys cannot add or import addresses. Bounces, complaints and unsubscribes are still added.",
         "Add further addresses with the admin key, or remove some, which makes room after 30 days.");
+    CERTIFICATE_NOT_ISSUED = warning("certificate_not_issued", 60,
+        "A certificate cannot be got or renewed by ACME. If a name of the installation has no valid one, it is critical.",
+        "Mail is still sent. Without a valid certificate, links do not work, and clients that check it cannot submit mail.",
+        "Make the name lead to this machine, and open port 443 in both directions. Postrider tries again by itself, and at once after a restart.");
+    BACKUP_FAILED = warning("backup_failed", 0,
+        "The latest backup into `backup.directory` has failed.",
+        "Mail is sent, but a loss of the disk would undo everything since the last good backup.",
+        "Mend the cause, and run `postrider backup`.");
+    BACKUP_OLD = warning("backup_old", 3600,
+        "`backup.directory` is set, and no backup was taken for 36 hours.",
+        "Mail is sent, but a loss of the disk would undo everything since the last backup.",
+        "Run `postrider backup`, and see why its timer does not: `systemctl status postrider-backup.timer`, or `docker compose logs backup`.");
+    UNSUBSCRIBE_LINK_MISSING = warning("unsubscribe_link_missing", 60,
+        "Within the last day, bulk mail without an unsubscribe link was accepted.",
+        "Gmail and Yahoo may refuse such mail, or file it as spam.",
+        "Send from a verified domain and have the operator set `feedback.unsubscribe_url`, or add your own List-Unsubscribe field.");
 }

@@ -19,11 +19,12 @@ impl Acceptor {
             stored: Ok(()),
         });
         let recipients = answers(screened.with_jobs(jobs.collect()), &draft.tenant)?;
+        let no_link = self.missing_links.warning(draft, warning.is_none());
         Ok(SubmitResponse {
             message_id: draft.id.to_string(),
             recipients: draft.requested.answers(recipients),
             replayed: false,
-            warnings: warning.into_iter().chain(draft.warnings.clone()).collect(),
+            warnings: warning.into_iter().chain(no_link).chain(draft.warnings.clone()).collect(),
             header_message_id: draft.summary.header_message_id.clone(),
         })
     }

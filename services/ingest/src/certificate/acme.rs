@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::internal::{AcmeAccount, IssuedCertificate};
-use model::{Clock, DirectoryRecord, Tenant, Timestamp, domain_prefix};
-use records::{Derived, Directory, Records};
+use model::{Clock, DirectoryRecord, Problem, Tenant, Timestamp, domain_prefix};
+use records::problems::kinds::CERTIFICATE_NOT_ISSUED;
+use records::problems::words::{sentence, time};
+use records::{Derived, Directory, Problems, Records};
 use routing::Answer;
 use runtime::Tasks;
 use signing::Sealer;
@@ -54,6 +56,7 @@ struct Acme {
     tracking_hosts: Derived<DirectoryRecord, Names>,
     accounts: Directory<AcmeAccount>,
     stored: Directory<IssuedCertificate>,
+    problems: Problems,
 }
 
 /// Loads the stored certificates, and keeps all of them valid in `tasks`.
@@ -65,6 +68,7 @@ pub(crate) async fn start(deps: Deps, records: &Records, tasks: &Tasks) {
         tracking_hosts: Derived::new(records.follow().await, tracking_hosts),
         accounts: records.follow().await,
         stored: records.follow().await,
+        problems: records.problems().clone(),
         deps,
     });
     acme.load();
@@ -119,6 +123,7 @@ impl Acme {
     /// Keeps the certificates of the `wanted` names valid, for ever.
     async fn keep(self: Arc<Self>, wanted: fn(&Self) -> Arc<Names>) {
         let (mut setbacks, mut budget) = (BTreeMap::<String, Setback>::new(), Budget::default());
+        let reporter = self.problems.reporter();
         loop {
             let names = wanted(&self);
             setbacks.retain(|name, _| names.contains_key(name));
@@ -133,8 +138,35 @@ impl Acme {
                     setbacks.insert(name.clone(), Setback::after(earlier, obstacle));
                 }
             }
+            reporter.set(names.iter().filter_map(|(name, tenant)| {
+                self.problem(name, tenant.as_ref(), &setbacks.get(name)?.obstacle)
+            }));
             tokio::time::sleep(TICK).await;
         }
+    }
+
+    /// The problem of a name that has not got its certificate. A tenant may take its time to publish a CNAME.
+    fn problem(&self, name: &str, tenant: Option<&Tenant>, obstacle: &Obstacle) -> Option<Problem> {
+        let cause = match (obstacle, tenant) {
+            (Obstacle::Failed(error), _) => format!("{error:#}"),
+            (Obstacle::NoRecord, None) => "the name has no address in DNS".to_owned(),
+            (Obstacle::NoRecord | Obstacle::NoTurn, _) => return None,
+        };
+        let end = self.deps.certificate.issued.leaves.read().get(name).map(|leaf| leaf.expires_at);
+        let end = end.filter(|end| *end > self.deps.clock.now());
+        let summary = match end {
+            Some(end) => format!(
+                "The certificate of {name} ends at {}, and is not renewed: {cause}",
+                time(end)
+            ),
+            None => format!("{name} has no valid certificate: {cause}"),
+        };
+        let problem = CERTIFICATE_NOT_ISSUED.about(name, sentence(&summary));
+        Some(match (tenant, end) {
+            (Some(tenant), _) => problem.of(tenant.clone()),
+            (None, Some(_)) => problem,
+            (None, None) => problem.critical(),
+        })
     }
 
     async fn obtain(

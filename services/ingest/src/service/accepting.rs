@@ -22,6 +22,7 @@ use crate::accept::quotas::QuotaMeter;
 use crate::accept::readiness::{Readiness, Reporter};
 use crate::accept::store::copy_memory::CopyMemory;
 use crate::accept::store::lane_chooser::LaneChooser;
+use crate::accept::unsubscribe::MissingLinks;
 use crate::accept::{Acceptor, readiness};
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
@@ -69,6 +70,11 @@ pub(super) async fn agent(
         suppressions: deps.suppressions.clone(),
         traces: deps.traces.clone(),
         links: deps.links.clone().map(|(url, keys)| Links::new(url, keys, &deps.metrics)),
+        missing_links: MissingLinks::new(
+            deps.unsubscribe_url.is_some(),
+            deps.records.problems(),
+            Arc::clone(&deps.clock),
+        ),
         directory,
     };
     Ok(SubmissionAgent {

@@ -6,7 +6,7 @@ use api::internal::ProblemReport;
 use model::{Clock as _, Problem, SystemClock};
 use prost::Message as _;
 use queue::{Queue, Topic};
-use records::problems::kinds::has_lasted;
+use records::problems::kinds::{DNS_RECORD_WRONG, has_lasted};
 use records::problems::words::time;
 use tokio::time::{sleep, timeout};
 
@@ -35,7 +35,18 @@ async fn listed(queue: &Queue) -> Vec<Finding> {
     if let Some(problems) = ask(queue).await {
         let running =
             Finding::fine("ingest", "running, and has listed the problems of all processes");
-        return [running].into_iter().chain(problems.into_iter().map(finding)).collect();
+        let has_records = problems.iter().all(|problem| problem.kind != DNS_RECORD_WRONG.name);
+        let records = has_records.then(|| {
+            Finding::fine(
+                "records",
+                "ingest has found no fault in the installation's own DNS records",
+            )
+        });
+        return records
+            .into_iter()
+            .chain([running])
+            .chain(problems.into_iter().map(finding))
+            .collect();
     }
     let status = timeout(ANSWER_TIMEOUT, queue.replica_status()).await;
     if matches!(status, Ok(Ok(status)) if status.streams == 0) {

@@ -56,9 +56,11 @@ impl Machine {
         Self { disks: config.health.disks.clone(), ingest: None, trusted_roots: Vec::new() }
     }
 
-    /// Also watches the certificate of ingest.
+    /// Also watches the certificate files of ingest, unless ACME replaces them.
     pub(crate) fn with_ingest(self, config: &Config) -> Self {
-        Self { ingest: Some(config.ingest.clone()), ..self }
+        let has_acme =
+            config.ingest.https.as_ref().is_some_and(|https| https.acme_directory.is_some());
+        Self { ingest: (!has_acme).then(|| config.ingest.clone()), ..self }
     }
 
     /// Also watches the certificates that a worker trusts.

@@ -122,6 +122,11 @@ impl Personal {
         &self.source.message
     }
 
+    /// Whether copies have their own List-Unsubscribe field.
+    pub(crate) fn has_own_unsubscribe(&self) -> bool {
+        self.source.form.unsubscribe_varies()
+    }
+
     /// The most bytes that any recipient adds to the template.
     pub(crate) fn most_added_bytes(&self) -> usize {
         self.readers.values().map(|reader| reader.added_bytes).max().unwrap_or_default()

@@ -1,0 +1,160 @@
+//! The list for going live, as far as the other checks leave it open. Mail is sent without each item, so none is bad.
+
+use std::time::Duration;
+
+use api::internal::{BackupStatus, IssuedCertificate};
+use model::{Clock as _, DirectoryRecord, DomainState, SystemClock, Timestamp, domain_prefix};
+use queue::Queue;
+use records::problems::words::{count, time};
+use records::{Directory, Records};
+use x509_parser::pem::parse_x509_pem;
+
+use super::{Finding, Grade};
+use crate::config::Config;
+use crate::serve::backups;
+
+/// How long reading the records may take. The check of NATS reports why it failed.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) async fn check(config: &Config) -> Vec<Finding> {
+    let reading = async {
+        let settings = config.nats.settings(config.ingest.longest_stay());
+        let queue = Queue::connect(settings).await.ok()?;
+        let (directory, issued, status) = tokio::join!(
+            Records::read_once(&queue),
+            Records::read_once(&queue),
+            Records::read_once(&queue)
+        );
+        queue.close().await;
+        Some([domains(&directory), certificate(config, &issued), backup(config, &status)])
+    };
+    let stored = tokio::time::timeout(READ_TIMEOUT, reading).await.ok().flatten();
+    let configured = [unsubscribe(config), contact(config), feedback_loops(config)];
+    stored.into_iter().flatten().chain(configured).collect()
+}
+
+fn open(about: &str, found: impl ToString, remedy: &str) -> Finding {
+    Finding::new(about, Grade::Doubtful, found, remedy)
+}
+
+/// A domain that has lost its records is in the list of problems.
+fn domains(directory: &Directory<DirectoryRecord>) -> Finding {
+    let about = "domains";
+    let records = directory.list(&domain_prefix(None));
+    let all = records.iter().filter_map(|(_, record)| record.value.as_ref().ok()?.domain());
+    let verified = all.clone().filter(|domain| domain.state == DomainState::Verified).count();
+    match all.clone().find(|domain| domain.state != DomainState::Verified) {
+        Some(domain) => {
+            let (name, tenant) = (&domain.name, &domain.tenant);
+            let found = format!("{verified} of {} verified, but not {name}", all.count());
+            let remedy = format!(
+                "Publish the records that `postrider domain verify {name} --tenant {tenant}` names."
+            );
+            open(about, found, &remedy)
+        }
+        None if verified == 0 => {
+            open(about, "none, so no mail is signed", "Add yours with `postrider domain add`.")
+        }
+        None => Finding::fine(about, format!("{} verified", count(verified as u64, "domain"))),
+    }
+}
+
+/// An expiry and a wrong name are in the list of problems.
+fn certificate(config: &Config, issued: &Directory<IssuedCertificate>) -> Finding {
+    let about = "certificate";
+    let choices = "Get one by ACME, or name your own in ingest.tls: docs/https.md shows both.";
+    let acme = config.ingest.https.as_ref().filter(|https| https.acme_directory.is_some());
+    let (chain, remedy) = match (acme, &config.ingest.tls) {
+        (Some(https), _) => {
+            let record = issued.get(https.hostname.as_str()).and_then(|record| record.value.ok());
+            let remedy = "Publish the address of the host name, open port 443, and wait a minute.";
+            (record.map(|record| record.chain.clone().into_bytes()), remedy)
+        }
+        (None, Some(tls)) => (std::fs::read(&tls.certificate).ok(), choices),
+        (None, None) => (None, choices),
+    };
+    match chain.as_deref().and_then(issuer_and_end) {
+        None => open(about, "none that clients can verify", remedy),
+        Some((None, _)) => open(about, "self-signed, so clients refuse it", remedy),
+        Some((Some(_), end)) if end <= SystemClock.now() => {
+            open(about, format!("ended at {}", time(end)), remedy)
+        }
+        Some((Some(issuer), end)) => {
+            Finding::fine(about, format!("issued by {issuer}, until {}", time(end)))
+        }
+    }
+}
+
+/// Of the first certificate in `chain`. A self-signed one has no issuer.
+fn issuer_and_end(chain: &[u8]) -> Option<(Option<String>, Timestamp)> {
+    let (_, pem) = parse_x509_pem(chain).ok()?;
+    let first = pem.parse_x509().ok()?;
+    let issuer = (first.issuer() != first.subject()).then(|| first.issuer().to_string());
+    Some((issuer, Timestamp::from_second(first.validity().not_after.timestamp()).ok()?))
+}
+
+fn backup(config: &Config, status: &Directory<BackupStatus>) -> Finding {
+    let about = "backup";
+    match backups::latest(status, SystemClock.now()) {
+        Ok(at) => {
+            Finding::fine(about, format!("taken at {}; keep a copy on another machine", time(at)))
+        }
+        Err(problem) if config.backup.directory.is_some() => {
+            Finding { about: about.to_owned(), ..Finding::of(*problem) }
+        }
+        Err(problem) => open(
+            about,
+            &problem.summary,
+            "Run `postrider backup FILE` every day: see docs/backup.md.",
+        ),
+    }
+}
+
+fn unsubscribe(config: &Config) -> Finding {
+    let (about, remedy) = (
+        "unsubscribe",
+        "Set feedback.unsubscribe_url to an address with HTTPS: see docs/https.md.",
+    );
+    match &config.feedback.unsubscribe_url {
+        Some(url) if url.starts_with("https://") => {
+            Finding::fine(about, format!("bulk mail gets a link to {url}"))
+        }
+        Some(url) => open(about, format!("Gmail ignores links to {url}"), remedy),
+        None => open(about, "bulk mail gets no link, which Gmail and Yahoo require", remedy),
+    }
+}
+
+fn contact(config: &Config) -> Finding {
+    let (about, notices) = ("contact", &config.notices.settings);
+    match (notices.contacts.first(), &notices.slack_url) {
+        (Some(address), _) => Finding::fine(about, format!("notices go to {address}")),
+        (None, Some(_)) => Finding::fine(about, "notices go to notices.slack_url"),
+        (None, None) => {
+            open(about, "nobody is told of a problem", "Put your address into notices.contacts.")
+        }
+    }
+}
+
+fn feedback_loops(config: &Config) -> Finding {
+    let about = "feedback loops";
+    let remedy = "Set feedback.feedback_loops, and register that address with the providers in docs/feedback.md.";
+    match config.feedback.feedback_loops.first() {
+        Some(address) => Finding::fine(
+            about,
+            format!("complaints can arrive at {address}, once you have registered it"),
+        ),
+        None => open(about, "no address, so you do not learn of complaints", remedy),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::local::certificate::self_signed;
+
+    #[test]
+    fn the_certificate_of_init_counts_as_self_signed() {
+        let own = self_signed(&["mail.shop.example"]).unwrap();
+        assert!(matches!(issuer_and_end(own.certificate.as_bytes()), Some((None, _))));
+    }
+}
