@@ -106,7 +106,7 @@ def three_commands_lead_to_signed_mail_and_unsubscribe(world, machine):
     eventually("the reader is suppressed", lambda: "ann@gmail.example" in machine.says("sudo postrider suppression list"))
     served_certificate(world, "587")
     machine.run("sudo systemctl start postrider-backup")
-    machine.run("sudo postrider doctor --to gmail.example")
+    eventually("doctor finds nothing bad", lambda: machine.run("sudo postrider doctor --to gmail.example", check=False).returncode == 0)
     assert '{"timestamp' not in machine.run("journalctl --unit postrider").stdout
 
 

@@ -36,7 +36,7 @@ async fn a_reader_unsubscribes_with_one_click() -> anyhow::Result<()> {
         ..bulk(READER)
     };
     let (news, offers) = (of_list("news"), of_list("offers & more"));
-    api.submit(news.clone()).await?;
+    assert_eq!(api.submit(news.clone()).await?.warnings, [""; 0]);
     let link = offered(inbox.path(), "news").await?;
 
     // Viewing the page changes nothing, and a forged link has no page.
