@@ -1,7 +1,7 @@
 //! Declares where each kind of record is stored, and how.
 
 use api::StoredWebhook;
-use api::internal::{BlocklistRecord, NoticeLedger};
+use api::internal::{AcmeAccount, BackupStatus, BlocklistRecord, IssuedCertificate, NoticeLedger};
 use api::v1::TlsExemption;
 use bytes::Bytes;
 use model::{DirectoryRecord, Order};
@@ -46,6 +46,21 @@ pub trait Setting: Message + Default + 'static {
 /// The key is the recipients' domain.
 impl Setting for TlsExemption {
     const NAME: &'static str = "tls-exemption";
+}
+
+/// The key is the host name.
+impl Setting for IssuedCertificate {
+    const NAME: &'static str = "certificate";
+}
+
+/// There is one.
+impl Setting for AcmeAccount {
+    const NAME: &'static str = "acme-account";
+}
+
+/// There is one.
+impl Setting for BackupStatus {
+    const NAME: &'static str = "backup";
 }
 
 /// The key is `<channel>.<tenant>`.

@@ -1,5 +1,6 @@
 //! Runs services until a signal ends them.
 
+pub(crate) mod backups;
 pub(crate) mod deps;
 pub mod health_port;
 pub(crate) mod machine;
@@ -16,7 +17,7 @@ use console::Console;
 use delivery::Delivery;
 use egress::Egress;
 use feedback::Feedback;
-use ingest::Ingest;
+use ingest::{Ingest, Neighbours};
 use mailsim::Mailsim;
 use model::{Provider, SystemClock};
 use queue::Queue;
@@ -89,6 +90,7 @@ pub(crate) async fn ingest(
         &background,
     );
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
+    backups::watch(&config, &records).await;
     let (deps, control) = deps::api(&config, &records, &suppressions, &observed, &shutdown).await?;
     let ingest = Ingest::bind(config.ingest, deps).await?;
     let ended = serve_api(ingest, control, shutdown).await;
@@ -287,17 +289,22 @@ async fn services(
         background.spawn_vital("egress", egress.run(observed.health.of("egress"), until));
     }
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
+    backups::watch(&config, &records).await;
     let (ingest_deps, control) =
         deps::api(&config, &records, &suppressions, &observed, &shutdown).await?;
-    let ingest = Ingest::bind(config.ingest.clone(), ingest_deps).await?;
+    let mut ingest = Ingest::bind(config.ingest.clone(), ingest_deps).await?;
     let address = ingest.local_addr()?;
+    let mut neighbours =
+        Neighbours { console: None, links: feedback.as_ref().and_then(Feedback::pages) };
     if config.console.listen.is_some() {
         let console = bind_console(&config, address, &observed).await?;
         if let Some(playground) = &mut playground {
             playground.invite_to(&console);
         }
+        neighbours.console = Some(console.pages());
         services.spawn_vital("console", console.run(shutdown.clone()));
     }
+    ingest.publish(neighbours);
     let hook = additions.hook;
     let delivery_deps =
         deps::delivery(&config, &records, suppressions, &observed, &background, hook).await?;
