@@ -37,6 +37,7 @@ pub fn last_event(job: &JobStatus) -> &'static str {
         JobState::Expired | JobState::Quarantined => "failed",
         JobState::Cancelled => "canceled",
         JobState::Suppressed => "suppressed",
+        JobState::Unknown => "sent",
     }
 }
 
