@@ -4,6 +4,7 @@ use async_nats::Client;
 use tokio::sync::watch;
 
 use super::heartbeats::{self, HEARTBEAT_TTL, Running};
+use crate::{Queue, QueueError};
 
 /// The subject of the heartbeats.
 const SUBJECT: &str = "ingests";
@@ -17,4 +18,11 @@ pub(crate) fn count(client: Client) -> (watch::Receiver<u32>, impl Future<Output
         count.send_replace(u32::try_from(running.count()).unwrap_or(u32::MAX));
     };
     (counted, heartbeats::exchange(client, SUBJECT, HEARTBEAT_TTL, report))
+}
+
+impl Queue {
+    /// Whether an ingest process is running. If none is, this takes five seconds.
+    pub async fn has_ingest(&self) -> Result<bool, QueueError> {
+        heartbeats::is_heard(self.client(), SUBJECT).await
+    }
 }
