@@ -58,6 +58,8 @@ type AddWebhookResponse struct {
 type APIKey struct {
 	// Not set for a key in the configuration.
 	CreatedAt time.Time `json:"created_at,omitzero"`
+	// The class of its messages that name none.
+	DefaultClass Class `json:"default_class,omitzero"`
 	// The key is refused from this time on.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	// Accurate to the minute.
@@ -109,6 +111,13 @@ type AuditEntry struct {
 	Result string `json:"result,omitzero"`
 	// The tenant of the key.
 	Tenant string `json:"tenant,omitzero"`
+}
+
+// The credentials with which a client of SES signs its requests.
+type AwsCredentials struct {
+	AccessKeyID string `json:"access_key_id,omitzero"`
+	// Keep it as secret as the API key.
+	SecretAccessKey string `json:"secret_access_key,omitzero"`
 }
 
 // A list that the operator has named.
@@ -206,6 +215,8 @@ type Caller struct {
 	// Whether it is an admin key.
 	IsAdmin bool   `json:"is_admin,omitzero"`
 	KeyName string `json:"key_name,omitzero"`
+	// How much its tenant may send.
+	Quotas *Quotas `json:"quotas,omitzero"`
 	// Empty for an admin key.
 	Scopes []Scope `json:"scopes,omitzero"`
 	// Only from `LogIn`: the id of the new session.
@@ -249,8 +260,10 @@ const (
 )
 
 type ChangeKeyParams struct {
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
-	Networks  []string  `json:"networks,omitzero"`
+	// The default class that the key will have.
+	DefaultClass Class     `json:"default_class,omitzero"`
+	ExpiresAt    time.Time `json:"expires_at,omitzero"`
+	Networks     []string  `json:"networks,omitzero"`
 	// The revision of the key as it was read. 0: do not check it.
 	Revision uint64 `json:"revision,omitzero"`
 	// All scopes, networks and the expiry that the key will have.
@@ -272,9 +285,10 @@ type CheckBlocklistsRequest struct{}
 type CheckResult string
 
 const (
-	CheckResultPassed  CheckResult = "passed"
-	CheckResultFailed  CheckResult = "failed"
-	CheckResultUnknown CheckResult = "unknown"
+	CheckResultPassed    CheckResult = "passed"
+	CheckResultFailed    CheckResult = "failed"
+	CheckResultUnknown   CheckResult = "unknown"
+	CheckResultNearLimit CheckResult = "near_limit"
 )
 
 type CheckSourceParams struct {
@@ -303,6 +317,8 @@ const (
 type Counts struct {
 	// All but those that were suppressed at submission.
 	Accepted uint64 `json:"accepted,omitzero"`
+	// `bounced` among the recipients whose mail was delivered, bounced or expired.
+	BounceRate *Share `json:"bounce_rate,omitzero"`
 	// `bounced` by reason, the most frequent first.
 	BounceReasons []BounceCount `json:"bounce_reasons,omitzero"`
 	Bounced       uint64        `json:"bounced,omitzero"`
@@ -314,6 +330,8 @@ type Counts struct {
 	// All clicks, including repeated ones.
 	Clicks     uint64 `json:"clicks,omitzero"`
 	Complained uint64 `json:"complained,omitzero"`
+	// `complained` among the deliveries for which a complaint could have come.
+	ComplaintRate *Share `json:"complaint_rate,omitzero"`
 	// Waiting for another attempt.
 	Deferred uint64 `json:"deferred,omitzero"`
 	// Without those that bounced later.
@@ -324,17 +342,21 @@ type Counts struct {
 	// Recipients with at least one open.
 	Opened uint64 `json:"opened,omitzero"`
 	// All opens, including repeated ones.
-	Opens        uint64 `json:"opens,omitzero"`
-	Quarantined  uint64 `json:"quarantined,omitzero"`
-	Queued       uint64 `json:"queued,omitzero"`
-	Recipients   uint64 `json:"recipients,omitzero"`
-	Suppressed   uint64 `json:"suppressed,omitzero"`
+	Opens       uint64 `json:"opens,omitzero"`
+	Quarantined uint64 `json:"quarantined,omitzero"`
+	Queued      uint64 `json:"queued,omitzero"`
+	Recipients  uint64 `json:"recipients,omitzero"`
+	Suppressed  uint64 `json:"suppressed,omitzero"`
+	// May have been sent: waiting at the backup from which the installation was restored.
+	Unknown      uint64 `json:"unknown,omitzero"`
 	Unsubscribed uint64 `json:"unsubscribed,omitzero"`
 }
 
 type CreateKeyRequest struct {
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
-	Name      string    `json:"name,omitzero"`
+	// The class of its messages that name none.
+	DefaultClass Class     `json:"default_class,omitzero"`
+	ExpiresAt    time.Time `json:"expires_at,omitzero"`
+	Name         string    `json:"name,omitzero"`
 	// The networks where it can be used.
 	Networks []string `json:"networks,omitzero"`
 	// At least one.
@@ -568,13 +590,15 @@ type Event struct {
 	JobID    string    `json:"job_id,omitzero"`
 	Kind     EventKind `json:"kind,omitzero"`
 	List     string    `json:"list,omitzero"`
-	// Set in the first event of a job: EVENT_KIND_ACCEPTED, or EVENT_KIND_SUPPRESSED with `at_submission`.
+	// Set in every event of a job, unless it is anonymous or erased, or came after the job's history had expired.
 	Message   *MessageSummary `json:"message,omitzero"`
 	MessageID string          `json:"message_id,omitzero"`
 	// Set for EVENT_KIND_DEFERRED, and for EVENT_KIND_ACCEPTED if the message has a `send_at`.
 	NextAttemptAt time.Time `json:"next_attempt_at,omitzero"`
 	OccurredAt    time.Time `json:"occurred_at,omitzero"`
-	Recipient     string    `json:"recipient,omitzero"`
+	// Set for EVENT_KIND_PROBLEM_BEGAN and EVENT_KIND_PROBLEM_ENDED.
+	Problem   *Problem `json:"problem,omitzero"`
+	Recipient string   `json:"recipient,omitzero"`
 	// The recipient's key in the suppression list, 8 bytes. `recipient` can be empty, because reports need not name it.
 	RecipientKey []byte `json:"recipient_key,omitzero"`
 	// The reply of the receiving server, if there was one.
@@ -616,6 +640,8 @@ const (
 	EventKindWebhookTest       EventKind = "webhook_test"
 	EventKindWarmUpChanged     EventKind = "warm_up_changed"
 	EventKindAudit             EventKind = "audit"
+	EventKindProblemBegan      EventKind = "problem_began"
+	EventKindProblemEnded      EventKind = "problem_ended"
 	EventKindGuardPaused       EventKind = "guard_paused"
 	EventKindGuardWarned       EventKind = "guard_warned"
 	EventKindBlocklistListed   EventKind = "blocklist_listed"
@@ -662,6 +688,8 @@ type FieldError struct {
 	// The path of the field, such as to[1].
 	Field string `json:"field,omitzero"`
 }
+
+type GetAwsCredentialsRequest struct{}
 
 type GetDmarcSummaryParams struct {
 	// Optional if only one tenant has the domain.
@@ -722,7 +750,7 @@ type GetReputationResponse struct {
 	CountedAt time.Time `json:"counted_at,omitzero"`
 	// Empty on the last page.
 	NextPageToken string `json:"next_page_token,omitzero"`
-	// Problems of the whole installation, each as a sentence: the guard does not run.
+	// The current problems that make these figures untrue, each as a text: the guard does not run.
 	Problems []string `json:"problems,omitzero"`
 	// Sorted by name.
 	Sources []SourceReputation `json:"sources,omitzero"`
@@ -905,6 +933,7 @@ const (
 	JobStateQuarantined JobState = "quarantined"
 	JobStateCancelled   JobState = "cancelled"
 	JobStateSuppressed  JobState = "suppressed"
+	JobStateUnknown     JobState = "unknown"
 )
 
 type JobStatus struct {
@@ -991,6 +1020,7 @@ const (
 	LimitCap                Limit = "cap"
 	LimitSendingDomain      Limit = "sending_domain"
 	LimitWarmUp             Limit = "warm_up"
+	LimitDeferred           Limit = "deferred"
 )
 
 type LimitOrigin string
@@ -1066,6 +1096,34 @@ type ListDomainsResponse struct {
 	NextPageToken string `json:"next_page_token,omitzero"`
 }
 
+type ListEventsParams struct {
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+	// Only events at or after this time.
+	Since time.Time `json:"since,omitzero"`
+	// Only events before this time.
+	Until time.Time `json:"until,omitzero"`
+	// Only events of these kinds.
+	Kinds []EventKind `json:"kinds,omitzero"`
+	// This filter and the following two are the same as in `SearchRequest`.
+	Tags            []string `json:"tags,omitzero"`
+	Recipient       string   `json:"recipient,omitzero"`
+	HeaderMessageID string   `json:"header_message_id,omitzero"`
+	// Begin with the newest event.
+	NewestFirst bool `json:"newest_first,omitzero"`
+	// The `next_page_token` of the previous answer.
+	PageToken string `json:"page_token,omitzero"`
+	// The maximum number of events on a page.
+	PageSize int32 `json:"page_size,omitzero"`
+}
+
+type ListEventsResponse struct {
+	Coverage *LogCoverage `json:"coverage,omitzero"`
+	Events   []Event      `json:"events,omitzero"`
+	// Empty on the last page.
+	NextPageToken string `json:"next_page_token,omitzero"`
+}
+
 type ListGuardPoliciesResponse struct {
 	// The policy in force for tenants without their own, with every field set.
 	DefaultInForce *GuardPolicy `json:"default_in_force,omitzero"`
@@ -1109,6 +1167,19 @@ type ListPoolsResponse struct {
 	// Grows with every change of a source, a pool or a rule.
 	Revision uint64     `json:"revision,omitzero"`
 	Rules    []PoolRule `json:"rules,omitzero"`
+}
+
+type ListProblemsParams struct {
+	// Only the problems that this tenant sees.
+	Tenant string `json:"tenant,omitzero"`
+	// The maximum number of problems.
+	Limit int `json:"limit,omitzero"`
+}
+
+type ListProblemsResponse struct {
+	// How many problems `limit` removed.
+	MoreProblems int       `json:"more_problems,omitzero"`
+	Problems     []Problem `json:"problems,omitzero"`
 }
 
 type ListSourcesResponse struct {
@@ -1241,14 +1312,13 @@ type LogEntry struct {
 	Campaign   string    `json:"campaign,omitzero"`
 	Class      Class     `json:"class,omitzero"`
 	// Without those of machines.
-	Clicks     int    `json:"clicks,omitzero"`
-	Complained bool   `json:"complained,omitzero"`
-	FromDomain string `json:"from_domain,omitzero"`
-	JobID      string `json:"job_id,omitzero"`
-	List       string `json:"list,omitzero"`
-	// Not set if the event `accepted` was lost.
-	Message   *MessageSummary `json:"message,omitzero"`
-	MessageID string          `json:"message_id,omitzero"`
+	Clicks     int             `json:"clicks,omitzero"`
+	Complained bool            `json:"complained,omitzero"`
+	FromDomain string          `json:"from_domain,omitzero"`
+	JobID      string          `json:"job_id,omitzero"`
+	List       string          `json:"list,omitzero"`
+	Message    *MessageSummary `json:"message,omitzero"`
+	MessageID  string          `json:"message_id,omitzero"`
 	// Without those of machines.
 	Opens     int      `json:"opens,omitzero"`
 	Recipient string   `json:"recipient,omitzero"`
@@ -1292,6 +1362,7 @@ const (
 	LogStatusUnsubscribed LogStatus = "unsubscribed"
 	LogStatusOpened       LogStatus = "opened"
 	LogStatusClicked      LogStatus = "clicked"
+	LogStatusUnknown      LogStatus = "unknown"
 )
 
 // What was submitted, and by whom.
@@ -1302,6 +1373,8 @@ type MessageSummary struct {
 	From string `json:"from,omitzero"`
 	// The header field Message-ID, with its angle brackets.
 	HeaderMessageID string `json:"header_message_id,omitzero"`
+	// The recipient's address as it was submitted, if `recipient` spells it differently: "ann@Bücher.example".
+	OriginalRecipient string `json:"original_recipient,omitzero"`
 	// The size of the message without its signatures and the fields of each recipient.
 	SizeBytes uint64 `json:"size_bytes,omitzero"`
 	// Decoded, without control characters, and cut off after 256 bytes.
@@ -1322,6 +1395,20 @@ type MessageTracking struct {
 type OptOut struct {
 	Address  string `json:"address,omitzero"`
 	OptedOut bool   `json:"opted_out,omitzero"`
+}
+
+// One recipient of a message, and what differs in their copy.
+type Personalization struct {
+	// Header fields for this copy, by the rules of `MessageParts.headers`.
+	Headers []HeaderField `json:"headers,omitzero"`
+	// The subject of this copy.
+	Subject string `json:"subject,omitzero"`
+	// Tags for the events of this recipient, in addition to those of the message.
+	Tags map[string]string `json:"tags,omitzero"`
+	// One address, which can have a display name: "Ann Example <ann@example.com>".
+	To string `json:"to,omitzero"`
+	// Placeholders and their values: {"{{name}}": "Ann"}.
+	Values map[string]string `json:"values,omitzero"`
 }
 
 // Sources that are used together.
@@ -1358,6 +1445,29 @@ type PoolRule struct {
 	// The domain in From.
 	SenderDomain string `json:"sender_domain,omitzero"`
 	Tenant       string `json:"tenant,omitzero"`
+}
+
+// Something that stops or harms mail now, or soon will.
+type Problem struct {
+	// The consequence for mail, as a sentence.
+	Effect string `json:"effect,omitzero"`
+	// The same for as long as the problem lasts, and if it returns.
+	ID string `json:"id,omitzero"`
+	// A name such as "disk_full" or "guard_paused".
+	Kind string `json:"kind,omitzero"`
+	// The next step, as a sentence.
+	Remedy   string   `json:"remedy,omitzero"`
+	Severity Severity `json:"severity,omitzero"`
+	// When it began, or when a running process first saw its cause.
+	Since time.Time `json:"since,omitzero"`
+	// Whether the installation accepts no mail, or sends none.
+	StopsMail bool `json:"stops_mail,omitzero"`
+	// The thing that it concerns, such as a source, a domain, a campaign or a path.
+	Subject string `json:"subject,omitzero"`
+	// The cause, as a sentence.
+	Summary string `json:"summary,omitzero"`
+	// The tenant whose problem it is.
+	Tenant string `json:"tenant,omitzero"`
 }
 
 // The limits of a provider before learning.
@@ -1461,6 +1571,8 @@ type RemoveSuppressionParams struct {
 	Scope SuppressionScope `json:"scope,omitzero"`
 	// With SUPPRESSION_SCOPE_LIST.
 	List string `json:"list,omitzero"`
+	// Removes only the suppressions with this reason.
+	Reason SuppressionReason `json:"reason,omitzero"`
 }
 
 type RemoveSuppressionResponse struct {
@@ -1574,6 +1686,8 @@ type RotateWebhookSecretParams struct {
 type RotateWebhookSecretResponse struct {
 	// Until when requests are also signed with the previous secret.
 	PreviousExpiresAt time.Time `json:"previous_expires_at,omitzero"`
+	// For WEBHOOK_FORMAT_SENDGRID: the new verification key.
+	PublicKey string `json:"public_key,omitzero"`
 	// The new signing secret.
 	Secret string `json:"secret,omitzero"`
 }
@@ -1622,7 +1736,7 @@ type SearchLogParams struct {
 	Source string `json:"source,omitzero"`
 	// Default: both classes.
 	Class Class `json:"class,omitzero"`
-	// Tags as "name=value". "name=" matches mail without this tag.
+	// Tags as "name=value". "name" matches mail that has this tag or label, and "name=" mail without a value for it.
 	Tags []string `json:"tags,omitzero"`
 	// The `next_page_token` of the previous answer.
 	PageToken string `json:"page_token,omitzero"`
@@ -1675,8 +1789,11 @@ type SendingDomain struct {
 
 // What became of the mail of today and the 6 days before, in UTC.
 type SendingResults struct {
-	// Their share is of `delivered_with_feedback`.
-	Complaints uint64 `json:"complaints,omitzero"`
+	// `complaints` among `delivered_with_feedback`.
+	ComplaintRate *Share `json:"complaint_rate,omitzero"`
+	Complaints    uint64 `json:"complaints,omitzero"`
+	// `dead_addresses` among the messages that a server has answered, also with a deferral.
+	DeadAddressRate *Share `json:"dead_address_rate,omitzero"`
 	// Addresses that a server has refused as dead, at once or by a bounce.
 	DeadAddresses uint64 `json:"dead_addresses,omitzero"`
 	Delivered     uint64 `json:"delivered,omitzero"`
@@ -1776,6 +1893,20 @@ type SetWebhookEnabledParams struct {
 	Enabled bool `json:"enabled,omitzero"`
 	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
+}
+
+// How urgent a problem is.
+type Severity string
+
+const (
+	SeverityWarning  Severity = "warning"
+	SeverityCritical Severity = "critical"
+)
+
+// A rate: `part` divided by `whole`.
+type Share struct {
+	Part  uint64 `json:"part,omitzero"`
+	Whole uint64 `json:"whole,omitzero"`
 }
 
 type SoftBounce struct {
@@ -1925,6 +2056,10 @@ type SubmitRequest struct {
 	Cc []string `json:"cc,omitzero"`
 	// Transactional or bulk.
 	Class Class `json:"class,omitzero"`
+	// The values for recipients in `personalizations` who have none of their own for a placeholder.
+	DefaultValues map[string]string `json:"default_values,omitzero"`
+	// Check the message and answer as usual, but send nothing.
+	DryRun bool `json:"dry_run,omitzero"`
 	// The From field: exactly one address.
 	From string `json:"from,omitzero"`
 	// More header fields, in order, at most 1000.
@@ -1937,14 +2072,16 @@ type SubmitRequest struct {
 	LifetimeSeconds int `json:"lifetime_seconds,omitzero"`
 	// The mailing list of the message.
 	List string `json:"list,omitzero"`
+	// 1 to 1,000 recipients, each with their own values, tags and header fields (docs/personalization.md).
+	Personalizations []Personalization `json:"personalizations,omitzero"`
 	// The IP pool to send from.
 	Pool string `json:"pool,omitzero"`
 	// A complete RFC 5322 message: the header section (at most 1 MiB) and the body.
 	Raw []byte `json:"raw,omitzero"`
 	// The recipients (RFC 5321 RCPT TO), 1 to 1,000 addresses: "ann@example.com".
 	Recipients []string `json:"recipients,omitzero"`
-	// The Reply-To field; may be empty.
-	ReplyTo string `json:"reply_to,omitzero"`
+	// The Reply-To field, at most 100 entries.
+	ReplyTo []string `json:"reply_to,omitzero"`
 	// REQUIRETLS (RFC 8689): send the message only over TLS, to a mail exchanger that has a valid certificate, supports REQUIRETLS, and is named by a signed MX record (DNSSEC) or by the domain's MTA-STS policy.
 	RequireTLS bool `json:"require_tls,omitzero"`
 	// Send the message at this time, at most 30 days ahead by default. `lifetime_seconds` counts from it.
@@ -1961,12 +2098,16 @@ type SubmitRequest struct {
 	To []string `json:"to,omitzero"`
 	// What is tracked in this message.
 	Tracking *MessageTracking `json:"tracking,omitzero"`
+	// The placeholders whose values go into the HTML as they are.
+	UnescapedPlaceholders []string `json:"unescaped_placeholders,omitzero"`
 }
 
 type SubmitResponse struct {
+	// The header field Message-ID, as events have it: with its angle brackets, and cut off after 256 bytes.
+	HeaderMessageID string `json:"header_message_id,omitzero"`
 	// The id of the message, for `Messages.Get`.
 	MessageID string `json:"message_id,omitzero"`
-	// One result for each entry of `recipients`, or else of `to`, `cc` and `bcc`, in the order of the request.
+	// One result for each entry of `personalizations` or `recipients`, or else of `to`, `cc` and `bcc`, in the order of the request.
 	Recipients []SubmittedRecipient `json:"recipients,omitzero"`
 	// Whether this repeats an earlier answer for the same idempotency key.
 	Replayed bool `json:"replayed,omitzero"`
@@ -2073,6 +2214,8 @@ type Suspension struct {
 type Tenant struct {
 	// Only in answers.
 	AddedAt time.Time `json:"added_at,omitzero"`
+	// At most five addresses that get a mail when one of its problems begins or ends.
+	Contacts []string `json:"contacts,omitzero"`
 	// The names of at most three tags that `Log.Statistics` can group and filter its new mail by.
 	CountedTags []string `json:"counted_tags,omitzero"`
 	// The names of its sending domains.
@@ -2146,7 +2289,7 @@ type TopResponse struct {
 	MoreRows int `json:"more_rows,omitzero"`
 	// Always false: `waiting` counts all mail.
 	OnlySeen bool `json:"only_seen,omitzero"`
-	// Problems of the whole installation, each as a sentence: Redis does not answer, or the queue is full.
+	// The first of the caller's current problems, each as a text. `Problems.ListProblems` has all.
 	Problems []string `json:"problems,omitzero"`
 	Rows     []TopRow `json:"rows,omitzero"`
 	// Workers that are alive but did not answer in time.
@@ -2214,6 +2357,8 @@ type UnreadDmarcReport struct {
 type UpdateTenantParams struct {
 	// Only in answers.
 	AddedAt time.Time `json:"added_at,omitzero"`
+	// At most five addresses that get a mail when one of its problems begins or ends.
+	Contacts []string `json:"contacts,omitzero"`
 	// The names of at most three tags that `Log.Statistics` can group and filter its new mail by.
 	CountedTags []string `json:"counted_tags,omitzero"`
 	// The names of its sending domains.
@@ -2328,6 +2473,8 @@ type Webhook struct {
 	MissedSince time.Time `json:"missed_since,omitzero"`
 	// Unique within the tenant: a-z, 0-9 and '-'.
 	Name string `json:"name,omitzero"`
+	// For WEBHOOK_FORMAT_SENDGRID: the verification key, in base64.
+	PublicKey string `json:"public_key,omitzero"`
 	// The replay that is running, if any.
 	Replay *WebhookReplay `json:"replay,omitzero"`
 	// A salted digest of all settings, including the secret ones. `postrider apply` compares it.
@@ -2365,6 +2512,10 @@ const (
 	WebhookFormatStandard WebhookFormat = "standard"
 	WebhookFormatNdjson   WebhookFormat = "ndjson"
 	WebhookFormatListmonk WebhookFormat = "listmonk"
+	WebhookFormatResend   WebhookFormat = "resend"
+	WebhookFormatMailgun  WebhookFormat = "mailgun"
+	WebhookFormatSendgrid WebhookFormat = "sendgrid"
+	WebhookFormatSes      WebhookFormat = "ses"
 )
 
 // A time span whose events are sent again.
@@ -2493,6 +2644,11 @@ func (c *Client) GetIdentity(ctx context.Context, fields GetIdentityParams) (*Ca
 	return call[Caller](ctx, c, "GET", "/v1/identity", fields)
 }
 
+// GetAwsCredentials returns the AWS credentials that stand for this key in the API of SES (docs/vendors/ses.md).
+func (c *Client) GetAwsCredentials(ctx context.Context, fields GetAwsCredentialsRequest) (*AwsCredentials, error) {
+	return call[AwsCredentials](ctx, c, "POST", "/v1/identity/aws-credentials", fields)
+}
+
 // LogIn as `WhoAmI`, but recorded in the audit trail.
 func (c *Client) LogIn(ctx context.Context, fields LogInRequest) (*Caller, error) {
 	return call[Caller](ctx, c, "POST", "/v1/identity/log-in", fields)
@@ -2546,6 +2702,16 @@ func (c *Client) SearchLog(ctx context.Context, fields SearchLogParams) iter.Seq
 // SearchLogPage returns one page of entries, with coverage.
 func (c *Client) SearchLogPage(ctx context.Context, fields SearchLogParams) (*SearchResponse, error) {
 	return call[SearchResponse](ctx, c, "GET", "/v1/log", fields)
+}
+
+// ListEvents lists events by the time at which they happened, oldest first.
+func (c *Client) ListEvents(ctx context.Context, fields ListEventsParams) iter.Seq2[Event, error] {
+	return pages[Event](ctx, c, "/v1/log/events", fields, "events")
+}
+
+// ListEventsPage returns one page of events, with coverage.
+func (c *Client) ListEventsPage(ctx context.Context, fields ListEventsParams) (*ListEventsResponse, error) {
+	return call[ListEventsResponse](ctx, c, "GET", "/v1/log/events", fields)
 }
 
 // CancelMessages cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet.
@@ -2603,6 +2769,11 @@ func (c *Client) RemovePool(ctx context.Context, name string) (*RemovePoolRespon
 	return call[RemovePoolResponse](ctx, c, "DELETE", "/v1/pools/"+url.PathEscape(name), struct{}{})
 }
 
+// ListProblems returns the current problems, the most severe first.
+func (c *Client) ListProblems(ctx context.Context, fields ListProblemsParams) (*ListProblemsResponse, error) {
+	return call[ListProblemsResponse](ctx, c, "GET", "/v1/problems", fields)
+}
+
 // GetQueue returns how much mail is waiting, and what limits it, by provider, recipient domain or tenant.
 func (c *Client) GetQueue(ctx context.Context, fields GetQueueParams) (*TopResponse, error) {
 	return call[TopResponse](ctx, c, "GET", "/v1/queue", fields)
@@ -2643,7 +2814,7 @@ func (c *Client) GetStatistics(ctx context.Context, fields GetStatisticsParams) 
 	return call[StatisticsResponse](ctx, c, "GET", "/v1/statistics", fields)
 }
 
-// ListSuppressions returns the current suppressions in pages, in no particular order.
+// ListSuppressions returns the current suppressions in pages.
 func (c *Client) ListSuppressions(ctx context.Context, fields ListSuppressionsParams) iter.Seq2[Suppression, error] {
 	return pages[Suppression](ctx, c, "/v1/suppressions", fields, "suppressions")
 }

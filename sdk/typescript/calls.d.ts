@@ -49,6 +49,8 @@ export interface AddWebhookResponse {
 export interface ApiKey {
   /** Not set for a key in the configuration. */
   created_at: string | null;
+  /** The class of its messages that name none. */
+  default_class: Class | null;
   /** The key is refused from this time on. */
   expires_at: string | null;
   /** Accurate to the minute. */
@@ -100,6 +102,13 @@ export interface AuditEntry {
   result: string;
   /** The tenant of the key. */
   tenant: string;
+}
+
+/** The credentials with which a client of SES signs its requests. */
+export interface AwsCredentials {
+  access_key_id: string;
+  /** Keep it as secret as the API key. */
+  secret_access_key: string;
 }
 
 /** A list that the operator has named. */
@@ -165,6 +174,8 @@ export interface Caller {
   /** Whether it is an admin key. */
   is_admin: boolean;
   key_name: string;
+  /** How much its tenant may send. */
+  quotas: Quotas | null;
   /** Empty for an admin key. */
   scopes: Array<Scope>;
   /** Only from `LogIn`: the id of the new session. */
@@ -197,6 +208,8 @@ export interface CancelSelectedResponse {
 export type Cause = "ended" | "suspended" | "planned" | "retry" | "turn" | "queued" | "no_worker" | "sending";
 
 export interface ChangeKeyParams {
+  /** The default class that the key will have. */
+  default_class?: Class | null;
   expires_at?: string | Date | null;
   networks?: Array<string>;
   /** The revision of the key as it was read. 0: do not check it. */
@@ -218,7 +231,7 @@ export interface ChangeWebhookParams {
 export interface CheckBlocklistsRequest {
 }
 
-export type CheckResult = "passed" | "failed" | "unknown";
+export type CheckResult = "passed" | "failed" | "unknown" | "near_limit";
 
 export interface CheckSourceParams {
   /** The domain whose mail exchangers are dialled. */
@@ -241,6 +254,8 @@ export type Class = "transactional" | "bulk";
 export interface Counts {
   /** All but those that were suppressed at submission. */
   accepted: number;
+  /** `bounced` among the recipients whose mail was delivered, bounced or expired. */
+  bounce_rate: Share | null;
   /** `bounced` by reason, the most frequent first. */
   bounce_reasons: Array<BounceCount>;
   bounced: number;
@@ -252,6 +267,8 @@ export interface Counts {
   /** All clicks, including repeated ones. */
   clicks: number;
   complained: number;
+  /** `complained` among the deliveries for which a complaint could have come. */
+  complaint_rate: Share | null;
   /** Waiting for another attempt. */
   deferred: number;
   /** Without those that bounced later. */
@@ -267,10 +284,14 @@ export interface Counts {
   queued: number;
   recipients: number;
   suppressed: number;
+  /** May have been sent: waiting at the backup from which the installation was restored. */
+  unknown: number;
   unsubscribed: number;
 }
 
 export interface CreateKeyRequest {
+  /** The class of its messages that name none. */
+  default_class?: Class | null;
   expires_at?: string | Date | null;
   name?: string;
   /** The networks where it can be used. */
@@ -473,12 +494,14 @@ export interface Event {
   job_id: string;
   kind: EventKind | null;
   list: string;
-  /** Set in the first event of a job: EVENT_KIND_ACCEPTED, or EVENT_KIND_SUPPRESSED with `at_submission`. */
+  /** Set in every event of a job, unless it is anonymous or erased, or came after the job's history had expired. */
   message: MessageSummary | null;
   message_id: string;
   /** Set for EVENT_KIND_DEFERRED, and for EVENT_KIND_ACCEPTED if the message has a `send_at`. */
   next_attempt_at: string | null;
   occurred_at: string | null;
+  /** Set for EVENT_KIND_PROBLEM_BEGAN and EVENT_KIND_PROBLEM_ENDED. */
+  problem: Problem | null;
   recipient: string;
   /** The recipient's key in the suppression list, 8 bytes. `recipient` can be empty, because reports need not name it. */
   recipient_key: string;
@@ -500,7 +523,7 @@ export interface Event {
   webhook: string;
 }
 
-export type EventKind = "accepted" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "complained" | "unsubscribed" | "suppressed" | "opened" | "clicked" | "domain_verified" | "domain_degraded" | "webhook_disabled" | "webhook_test" | "warm_up_changed" | "audit" | "guard_paused" | "guard_warned" | "blocklist_listed" | "blocklist_delisted";
+export type EventKind = "accepted" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "complained" | "unsubscribed" | "suppressed" | "opened" | "clicked" | "domain_verified" | "domain_degraded" | "webhook_disabled" | "webhook_test" | "warm_up_changed" | "audit" | "problem_began" | "problem_ended" | "guard_paused" | "guard_warned" | "blocklist_listed" | "blocklist_delisted";
 
 export interface ExplainMessageParams {
   /** The tenant of the message. */
@@ -541,6 +564,9 @@ export interface FieldError {
   detail: string;
   /** The path of the field, such as to[1]. */
   field: string;
+}
+
+export interface GetAwsCredentialsRequest {
 }
 
 export interface GetDmarcSummaryParams {
@@ -602,7 +628,7 @@ export interface GetReputationResponse {
   counted_at: string | null;
   /** Empty on the last page. */
   next_page_token: string;
-  /** Problems of the whole installation, each as a sentence: the guard does not run. */
+  /** The current problems that make these figures untrue, each as a text: the guard does not run. */
   problems: Array<string>;
   /** Sorted by name. */
   sources: Array<SourceReputation>;
@@ -756,7 +782,7 @@ export interface ImportedAddress {
 export type Interval = "hour" | "day";
 
 /** The state of one recipient's copy. */
-export type JobState = "queued" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "suppressed";
+export type JobState = "queued" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "suppressed" | "unknown";
 
 export interface JobStatus {
   /** All known events, the oldest first. */
@@ -823,7 +849,7 @@ export interface LearnedLimits {
 }
 
 /** In lower case and without its prefix, a name is also a `reason` of the metric `postrider.queue.waiting`. */
-export type Limit = "rate" | "connections" | "circuit_breaker" | "provider" | "no_worker" | "suspended" | "time" | "no_connection" | "silent_server" | "source" | "learned_rate" | "learned_connections" | "paused" | "cap" | "sending_domain" | "warm_up";
+export type Limit = "rate" | "connections" | "circuit_breaker" | "provider" | "no_worker" | "suspended" | "time" | "no_connection" | "silent_server" | "source" | "learned_rate" | "learned_connections" | "paused" | "cap" | "sending_domain" | "warm_up" | "deferred";
 
 export type LimitOrigin = "set" | "configured" | "published" | "kumomta" | "guess";
 
@@ -890,6 +916,34 @@ export interface ListDomainsResponse {
   next_page_token: string;
 }
 
+export interface ListEventsParams {
+  /** The tenant. */
+  tenant?: string;
+  /** Only events at or after this time. */
+  since?: string | Date;
+  /** Only events before this time. */
+  until?: string | Date;
+  /** Only events of these kinds. */
+  kinds?: Array<EventKind>;
+  /** This filter and the following two are the same as in `SearchRequest`. */
+  tags?: Array<string>;
+  recipient?: string;
+  header_message_id?: string;
+  /** Begin with the newest event. */
+  newest_first?: boolean;
+  /** The `next_page_token` of the previous answer. */
+  page_token?: string;
+  /** The maximum number of events on a page. */
+  page_size?: number;
+}
+
+export interface ListEventsResponse {
+  coverage: LogCoverage | null;
+  events: Array<Event>;
+  /** Empty on the last page. */
+  next_page_token: string;
+}
+
 export interface ListGuardPoliciesResponse {
   /** The policy in force for tenants without their own, with every field set. */
   default_in_force: GuardPolicy | null;
@@ -933,6 +987,19 @@ export interface ListPoolsResponse {
   /** Grows with every change of a source, a pool or a rule. */
   revision: number;
   rules: Array<PoolRule>;
+}
+
+export interface ListProblemsParams {
+  /** Only the problems that this tenant sees. */
+  tenant?: string;
+  /** The maximum number of problems. */
+  limit?: number;
+}
+
+export interface ListProblemsResponse {
+  /** How many problems `limit` removed. */
+  more_problems: number;
+  problems: Array<Problem>;
 }
 
 export interface ListSourcesResponse {
@@ -1070,7 +1137,6 @@ export interface LogEntry {
   from_domain: string;
   job_id: string;
   list: string;
-  /** Not set if the event `accepted` was lost. */
   message: MessageSummary | null;
   message_id: string;
   /** Without those of machines. */
@@ -1101,7 +1167,7 @@ export interface LogOutResponse {
 }
 
 /** What has happened to a recipient's mail. */
-export type LogStatus = "queued" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "suppressed" | "accepted" | "bounced_late" | "complained" | "unsubscribed" | "opened" | "clicked";
+export type LogStatus = "queued" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "suppressed" | "accepted" | "bounced_late" | "complained" | "unsubscribed" | "opened" | "clicked" | "unknown";
 
 /** What was submitted, and by whom. */
 export interface MessageSummary {
@@ -1111,6 +1177,8 @@ export interface MessageSummary {
   from: string;
   /** The header field Message-ID, with its angle brackets. */
   header_message_id: string;
+  /** The recipient's address as it was submitted, if `recipient` spells it differently: "ann@Bücher.example". */
+  original_recipient: string;
   /** The size of the message without its signatures and the fields of each recipient. */
   size_bytes: number;
   /** Decoded, without control characters, and cut off after 256 bytes. */
@@ -1131,6 +1199,20 @@ export interface MessageTracking {
 export interface OptOut {
   address: string;
   opted_out: boolean;
+}
+
+/** One recipient of a message, and what differs in their copy. */
+export interface Personalization {
+  /** Header fields for this copy, by the rules of `MessageParts.headers`. */
+  headers?: Array<HeaderField>;
+  /** The subject of this copy. */
+  subject?: string;
+  /** Tags for the events of this recipient, in addition to those of the message. */
+  tags?: Record<string, string>;
+  /** One address, which can have a display name: "Ann Example <ann@example.com>". */
+  to?: string;
+  /** Placeholders and their values: {"{{name}}": "Ann"}. */
+  values?: Record<string, string>;
 }
 
 /** Sources that are used together. */
@@ -1167,6 +1249,29 @@ export interface PoolRule {
   /** The domain in From. */
   sender_domain?: string;
   tenant?: string;
+}
+
+/** Something that stops or harms mail now, or soon will. */
+export interface Problem {
+  /** The consequence for mail, as a sentence. */
+  effect: string;
+  /** The same for as long as the problem lasts, and if it returns. */
+  id: string;
+  /** A name such as "disk_full" or "guard_paused". */
+  kind: string;
+  /** The next step, as a sentence. */
+  remedy: string;
+  severity: Severity | null;
+  /** When it began, or when a running process first saw its cause. */
+  since: string | null;
+  /** Whether the installation accepts no mail, or sends none. */
+  stops_mail: boolean;
+  /** The thing that it concerns, such as a source, a domain, a campaign or a path. */
+  subject: string;
+  /** The cause, as a sentence. */
+  summary: string;
+  /** The tenant whose problem it is. */
+  tenant: string;
 }
 
 /** The limits of a provider before learning. */
@@ -1246,6 +1351,8 @@ export interface RemoveSuppressionParams {
   scope?: SuppressionScope;
   /** With SUPPRESSION_SCOPE_LIST. */
   list?: string;
+  /** Removes only the suppressions with this reason. */
+  reason?: SuppressionReason;
 }
 
 export interface RemoveSuppressionResponse {
@@ -1363,6 +1470,8 @@ export interface RotateWebhookSecretParams {
 export interface RotateWebhookSecretResponse {
   /** Until when requests are also signed with the previous secret. */
   previous_expires_at: string | null;
+  /** For WEBHOOK_FORMAT_SENDGRID: the new verification key. */
+  public_key: string;
   /** The new signing secret. */
   secret: string;
 }
@@ -1401,7 +1510,7 @@ export interface SearchLogParams {
   source?: string;
   /** Default: both classes. */
   class?: Class;
-  /** Tags as "name=value". "name=" matches mail without this tag. */
+  /** Tags as "name=value". "name" matches mail that has this tag or label, and "name=" mail without a value for it. */
   tags?: Array<string>;
   /** The `next_page_token` of the previous answer. */
   page_token?: string;
@@ -1454,8 +1563,11 @@ export interface SendingDomain {
 
 /** What became of the mail of today and the 6 days before, in UTC. */
 export interface SendingResults {
-  /** Their share is of `delivered_with_feedback`. */
+  /** `complaints` among `delivered_with_feedback`. */
+  complaint_rate: Share | null;
   complaints: number;
+  /** `dead_addresses` among the messages that a server has answered, also with a deferral. */
+  dead_address_rate: Share | null;
   /** Addresses that a server has refused as dead, at once or by a bounce. */
   dead_addresses: number;
   delivered: number;
@@ -1555,6 +1667,15 @@ export interface SetWebhookEnabledParams {
   enabled?: boolean;
   /** The tenant. */
   tenant?: string;
+}
+
+/** How urgent a problem is. */
+export type Severity = "warning" | "critical";
+
+/** A rate: `part` divided by `whole`. */
+export interface Share {
+  part: number;
+  whole: number;
 }
 
 export interface SoftBounce {
@@ -1705,6 +1826,10 @@ export interface SubmitRequest {
   cc?: string | Array<string>;
   /** Transactional or bulk. */
   class?: Class | null;
+  /** The values for recipients in `personalizations` who have none of their own for a placeholder. */
+  default_values?: Record<string, string>;
+  /** Check the message and answer as usual, but send nothing. */
+  dry_run?: boolean;
   /** The From field: exactly one address. */
   from?: string;
   /** More header fields, in order, at most 1000. */
@@ -1717,14 +1842,16 @@ export interface SubmitRequest {
   lifetime_seconds?: number;
   /** The mailing list of the message. */
   list?: string;
+  /** 1 to 1,000 recipients, each with their own values, tags and header fields (docs/personalization.md). */
+  personalizations?: Array<Personalization>;
   /** The IP pool to send from. */
   pool?: string;
   /** A complete RFC 5322 message: the header section (at most 1 MiB) and the body. */
   raw?: Uint8Array | ArrayBuffer;
   /** The recipients (RFC 5321 RCPT TO), 1 to 1,000 addresses: "ann@example.com". */
   recipients?: Array<string>;
-  /** The Reply-To field; may be empty. */
-  reply_to?: string;
+  /** The Reply-To field, at most 100 entries. */
+  reply_to?: string | Array<string>;
   /** REQUIRETLS (RFC 8689): send the message only over TLS, to a mail exchanger that has a valid certificate, supports REQUIRETLS, and is named by a signed MX record (DNSSEC) or by the domain's MTA-STS policy. */
   require_tls?: boolean;
   /** Send the message at this time, at most 30 days ahead by default. `lifetime_seconds` counts from it. */
@@ -1741,12 +1868,16 @@ export interface SubmitRequest {
   to?: string | Array<string>;
   /** What is tracked in this message. */
   tracking?: MessageTracking | null;
+  /** The placeholders whose values go into the HTML as they are. */
+  unescaped_placeholders?: Array<string>;
 }
 
 export interface SubmitResponse {
+  /** The header field Message-ID, as events have it: with its angle brackets, and cut off after 256 bytes. */
+  header_message_id: string;
   /** The id of the message, for `Messages.Get`. */
   message_id: string;
-  /** One result for each entry of `recipients`, or else of `to`, `cc` and `bcc`, in the order of the request. */
+  /** One result for each entry of `personalizations` or `recipients`, or else of `to`, `cc` and `bcc`, in the order of the request. */
   recipients: Array<SubmittedRecipient>;
   /** Whether this repeats an earlier answer for the same idempotency key. */
   replayed: boolean;
@@ -1833,6 +1964,8 @@ export interface Suspension {
 export interface Tenant {
   /** Only in answers. */
   added_at: string | null;
+  /** At most five addresses that get a mail when one of its problems begins or ends. */
+  contacts: Array<string>;
   /** The names of at most three tags that `Log.Statistics` can group and filter its new mail by. */
   counted_tags: Array<string>;
   /** The names of its sending domains. */
@@ -1897,7 +2030,7 @@ export interface TopResponse {
   more_rows: number;
   /** Always false: `waiting` counts all mail. */
   only_seen: boolean;
-  /** Problems of the whole installation, each as a sentence: Redis does not answer, or the queue is full. */
+  /** The first of the caller's current problems, each as a text. `Problems.ListProblems` has all. */
   problems: Array<string>;
   rows: Array<TopRow>;
   /** Workers that are alive but did not answer in time. */
@@ -1960,6 +2093,8 @@ export interface UnreadDmarcReport {
 export interface UpdateTenantParams {
   /** Only in answers. */
   added_at?: string | Date | null;
+  /** At most five addresses that get a mail when one of its problems begins or ends. */
+  contacts?: Array<string>;
   /** The names of at most three tags that `Log.Statistics` can group and filter its new mail by. */
   counted_tags?: Array<string>;
   /** The names of its sending domains. */
@@ -2074,6 +2209,8 @@ export interface Webhook {
   missed_since: string | null;
   /** Unique within the tenant: a-z, 0-9 and '-'. */
   name: string;
+  /** For WEBHOOK_FORMAT_SENDGRID: the verification key, in base64. */
+  public_key: string;
   /** The replay that is running, if any. */
   replay: WebhookReplay | null;
   /** A salted digest of all settings, including the secret ones. `postrider apply` compares it. */
@@ -2105,7 +2242,7 @@ export interface WebhookAttempt {
 }
 
 /** The format of a request's body. */
-export type WebhookFormat = "standard" | "ndjson" | "listmonk";
+export type WebhookFormat = "standard" | "ndjson" | "listmonk" | "resend" | "mailgun" | "sendgrid" | "ses";
 
 /** A time span whose events are sent again. */
 export interface WebhookReplay {
@@ -2174,6 +2311,8 @@ export declare class Calls {
   setGuardPolicy(fields?: SetGuardPolicyRequest): Promise<SetGuardPolicyResponse>;
   /** Returns whose key this is, and what it may do. */
   getIdentity(fields?: GetIdentityParams): Promise<Caller>;
+  /** Returns the AWS credentials that stand for this key in the API of SES (docs/vendors/ses.md). */
+  getAwsCredentials(fields?: GetAwsCredentialsRequest): Promise<AwsCredentials>;
   /** As `WhoAmI`, but recorded in the audit trail. */
   logIn(fields?: LogInRequest): Promise<Caller>;
   /** Ends a session of this key: `WhoAmI` refuses it for the next 30 days. */
@@ -2196,6 +2335,10 @@ export declare class Calls {
   searchLog(fields?: SearchLogParams): AsyncGenerator<LogEntry>;
   /** Returns one page of entries, with coverage. */
   searchLogPage(fields?: SearchLogParams): Promise<SearchResponse>;
+  /** Lists events by the time at which they happened, oldest first. */
+  listEvents(fields?: ListEventsParams): AsyncGenerator<Event>;
+  /** Returns one page of events, with coverage. */
+  listEventsPage(fields?: ListEventsParams): Promise<ListEventsResponse>;
   /** Cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet. */
   cancelMessages(fields?: CancelSelectedRequest): Promise<CancelSelectedResponse>;
   /** Makes the selected mail due now, if it is deferred or was put off because its provider is slow. */
@@ -2218,6 +2361,8 @@ export declare class Calls {
   setPool(fields?: SetPoolRequest): Promise<Pool>;
   /** Removes a pool. */
   removePool(name: string): Promise<RemovePoolResponse>;
+  /** Returns the current problems, the most severe first. */
+  listProblems(fields?: ListProblemsParams): Promise<ListProblemsResponse>;
   /** Returns how much mail is waiting, and what limits it, by provider, recipient domain or tenant. */
   getQueue(fields?: GetQueueParams): Promise<TopResponse>;
   /** Returns the results of the last 7 days for each source, sending domain and tenant, and checks them against the rules of Gmail, Yahoo and Microsoft for bulk senders. */
@@ -2234,7 +2379,7 @@ export declare class Calls {
   checkSource(name: string, fields?: CheckSourceParams): Promise<CheckSourceResponse>;
   /** Counts recipients by what happened to their mail. */
   getStatistics(fields?: GetStatisticsParams): Promise<StatisticsResponse>;
-  /** Returns the current suppressions in pages, in no particular order. */
+  /** Returns the current suppressions in pages. */
   listSuppressions(fields?: ListSuppressionsParams): AsyncGenerator<Suppression>;
   /** Suppresses an address, and returns the suppression. */
   addSuppression(fields?: AddSuppressionRequest): Promise<Suppression>;

@@ -20,6 +20,7 @@ export class Calls extends Transport {
   listGuardPolicies(fields) { return this._call("GET", `/v1/guard-policies`, fields); }
   setGuardPolicy(fields) { return this._call("POST", `/v1/guard-policies`, fields); }
   getIdentity(fields) { return this._call("GET", `/v1/identity`, fields); }
+  getAwsCredentials(fields) { return this._call("POST", `/v1/identity/aws-credentials`, fields); }
   logIn(fields) { return this._call("POST", `/v1/identity/log-in`, fields); }
   logOut(fields) { return this._call("POST", `/v1/identity/log-out`, fields); }
   listKeys(fields) { return this._pages(`/v1/keys`, fields, "keys"); }
@@ -31,6 +32,8 @@ export class Calls extends Transport {
   removeLimits(provider, fields) { return this._call("DELETE", `/v1/limits/${encodeURIComponent(provider)}`, fields); }
   searchLog(fields) { return this._pages(`/v1/log`, fields, "entries"); }
   searchLogPage(fields) { return this._call("GET", `/v1/log`, fields); }
+  listEvents(fields) { return this._pages(`/v1/log/events`, fields, "events"); }
+  listEventsPage(fields) { return this._call("GET", `/v1/log/events`, fields); }
   cancelMessages(fields) { return this._call("POST", `/v1/messages/cancel`, fields); }
   retryMessages(fields) { return this._call("POST", `/v1/messages/retry`, fields); }
   getMessage(id, fields) { return this._pages(`/v1/messages/${encodeURIComponent(id)}`, fields, "jobs"); }
@@ -42,6 +45,7 @@ export class Calls extends Transport {
   listPools(fields) { return this._call("GET", `/v1/pools`, fields); }
   setPool(fields) { return this._call("POST", `/v1/pools`, fields); }
   removePool(name, fields) { return this._call("DELETE", `/v1/pools/${encodeURIComponent(name)}`, fields); }
+  listProblems(fields) { return this._call("GET", `/v1/problems`, fields); }
   getQueue(fields) { return this._call("GET", `/v1/queue`, fields); }
   getReputation(fields) { return this._pages(`/v1/reputation`, fields, "tenants"); }
   getReputationPage(fields) { return this._call("GET", `/v1/reputation`, fields); }

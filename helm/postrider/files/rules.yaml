@@ -2,14 +2,6 @@
 groups:
   - name: postrider
     rules:
-      - alert: PostriderNoWorker
-        expr: 'max by (job) (label_replace(last_over_time(postrider_service_ready[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) unless sum by (job) (label_replace(postrider_service_ready{service="delivery"} and last_over_time(postrider_service_ready{service="delivery"}[150s]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}No worker can send mail'
-          runbook_url: docs/runbooks/PostriderNoWorker.md
       - alert: PostriderNoIngest
         expr: 'max by (job) (label_replace(last_over_time(postrider_service_ready[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) unless sum by (job) (label_replace(postrider_service_ready{service="ingest"} and last_over_time(postrider_service_ready{service="ingest"}[150s]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
         for: 1m
@@ -26,86 +18,22 @@ groups:
         annotations:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}Prometheus has no metrics of any Postrider process'
           runbook_url: docs/runbooks/PostriderNoMetrics.md
-      - alert: PostriderNothingDelivered
-        expr: 'sum by (job) (label_replace(increase(postrider_ingest_recipients_total{outcome="accepted"}[10m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0 and sum by (job) (label_replace(increase(postrider_delivery_outcomes_total{outcome="delivered"}[10m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) == 0'
-        for: 5m
-        labels:
-          severity: critical
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Mail is accepted, but none is delivered'
-          runbook_url: docs/runbooks/PostriderNothingDelivered.md
-      - alert: PostriderMailIsStuck
-        expr: 'max by (job, provider, reason) (label_replace(postrider_queue_waiting_oldest_seconds{class="transactional",reason!~"scheduled|suspended|deferred"}, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 600'
-        for: 2m
-        labels:
-          severity: critical
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Transactional mail to {{ $labels.provider }} has waited for over 10 minutes: {{ $labels.reason }}'
-          runbook_url: docs/runbooks/PostriderMailIsStuck.md
-      - alert: PostriderMailPaused
-        expr: 'max by (job, tenant) (label_replace(postrider_ingest_guard_expiry_seconds, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) and max by (job, tenant) (label_replace(postrider_ingest_guard_pauses, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The guard has paused mail of {{ $labels.tenant }}; {{ if $value }}it begins to expire at {{ $value | humanizeTimestamp }}{{ else }}none of it waits yet{{ end }}'
-          runbook_url: docs/runbooks/PostriderMailPaused.md
-      - alert: PostriderEventsLost
-        expr: 'max by (job, reader) (label_replace(max_over_time(postrider_events_reader_losing[30m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
+      - alert: PostriderCriticalProblem
+        expr: 'max by (job, kind) (label_replace(postrider_problems{severity="critical"}, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
         for: 0m
         labels:
           severity: critical
         annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The reader {{ $labels.reader }} loses events'
-          runbook_url: docs/runbooks/PostriderEventsLost.md
-      - alert: PostriderStorageFills
-        expr: 'max by (job) (label_replace(postrider_queue_usage_ratio, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.7'
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Postrider has the problem {{ $labels.kind }}; `postrider problems` says what to do'
+          runbook_url: docs/runbooks/PostriderCriticalProblem.md
+      - alert: PostriderWarning
+        expr: 'max by (job, kind) (label_replace(postrider_problems{severity="warning"}, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}A nats-server''s file storage is over 70 % full'
-          runbook_url: docs/runbooks/PostriderStorageFills.md
-      - alert: PostriderStreamFills
-        expr: 'max by (job, stream) (label_replace(postrider_stream_usage_ratio{stream!~"DMARC|EVENTS|UNREAD_REPORTS"}, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.8'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The stream {{ $labels.stream }} is over 80 % full'
-          runbook_url: docs/runbooks/PostriderStreamFills.md
-      - alert: PostriderRedisFills
-        expr: 'max by (job) (label_replace(postrider_redis_usage_ratio, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.8'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Redis uses over 80 % of its memory'
-          runbook_url: docs/runbooks/PostriderRedisFills.md
-      - alert: PostriderReaderLags
-        expr: 'max by (job, reader) (label_replace(postrider_events_reader_lag_seconds, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 600'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The reader {{ $labels.reader }} is over 10 minutes behind the events'
-          runbook_url: docs/runbooks/PostriderReaderLags.md
-      - alert: PostriderCertificateExpires
-        expr: 'min by (job, instance) (label_replace(postrider_ingest_certificate_validity_seconds, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) < 14 * 86400'
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The TLS certificate of {{ $labels.instance }} expires within 14 days, or has expired'
-          runbook_url: docs/runbooks/PostriderCertificateExpires.md
-      - alert: PostriderDomainDegraded
-        expr: 'max by (job, tenant) (label_replace(postrider_ingest_domains_degraded, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 30m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}A sending domain of {{ $labels.tenant }} has missing or wrong DNS records'
-          runbook_url: docs/runbooks/PostriderDomainDegraded.md
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Postrider has the problem {{ $labels.kind }}; `postrider problems` says what to do'
+          runbook_url: docs/runbooks/PostriderWarning.md
       - alert: PostriderProcessDown
         expr: 'up == 0 and on (job) last_over_time(postrider_service_ready[1d])'
         for: 5m
@@ -114,22 +42,6 @@ groups:
         annotations:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}Prometheus cannot reach {{ $labels.instance }}'
           runbook_url: docs/runbooks/PostriderProcessDown.md
-      - alert: PostriderNoFeedback
-        expr: 'max by (job) (label_replace(last_over_time(postrider_service_ready{service="feedback"}[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) unless sum by (job) (label_replace(postrider_service_ready{service="feedback"} and last_over_time(postrider_service_ready{service="feedback"}[150s]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}No feedback process is ready'
-          runbook_url: docs/runbooks/PostriderNoFeedback.md
-      - alert: PostriderNoEventsService
-        expr: 'max by (job) (label_replace(last_over_time(postrider_service_ready{service="events"}[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) unless sum by (job) (label_replace(postrider_service_ready{service="events"} and last_over_time(postrider_service_ready{service="events"}[150s]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}No process of the events service is ready'
-          runbook_url: docs/runbooks/PostriderNoEventsService.md
       - alert: PostriderProviderDefers
         expr: '((sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total{outcome="deferred"}[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)"))) > 0.2 and (sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total{outcome="deferred"}[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)"))) > 3 * (sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total{outcome="deferred"}[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")))) or ((sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total{outcome="deferred"}[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)"))) > 0.6 and sum by (job, provider) (label_replace(increase(postrider_delivery_outcomes_total{outcome="deferred"}[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 20)'
         for: 15m
@@ -138,134 +50,6 @@ groups:
         annotations:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}{{ $labels.provider }} defers most mail, or far more than usual'
           runbook_url: docs/runbooks/PostriderProviderDefers.md
-      - alert: PostriderSourceDown
-        expr: 'min by (job, source) (label_replace(postrider_delivery_source_up, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) == 0'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The source or relay {{ $labels.source }} does not work'
-          runbook_url: docs/runbooks/PostriderSourceDown.md
-      - alert: PostriderSourceBlocked
-        expr: 'count by (job, source) (sum by (job, source, provider) (label_replace((postrider_delivery_source_outcomes_total{outcome="blocked"} and count_over_time(postrider_delivery_source_outcomes_total{outcome="blocked"}[1h]) < on (job, instance) group_left max by (job, instance) (count_over_time(postrider_service_ready[1h])) unless postrider_delivery_source_outcomes_total{outcome="blocked"} <= increase(postrider_delivery_source_outcomes_total{outcome="blocked"}[1h])) or increase(postrider_delivery_source_outcomes_total{outcome="blocked"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 10) >= 2'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Several providers refuse mail from {{ $labels.source }} because of its reputation'
-          runbook_url: docs/runbooks/PostriderSourceBlocked.md
-      - alert: PostriderSourceListed
-        expr: 'max by (job, source, list) (label_replace(postrider_blocklist_listed_addresses, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The source {{ $labels.source }} is on the blocklist {{ $labels.list }}'
-          runbook_url: docs/runbooks/PostriderSourceListed.md
-      - alert: PostriderDomainListed
-        expr: 'max by (job, tenant, list) (label_replace(postrider_blocklist_listed_domains, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}A sending domain of {{ $labels.tenant }} is on the blocklist {{ $labels.list }}'
-          runbook_url: docs/runbooks/PostriderDomainListed.md
-      - alert: PostriderBlocklistDown
-        expr: 'min by (job, list) (label_replace(postrider_blocklist_up, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) == 0'
-        for: 90m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The blocklist {{ $labels.list }} gives no usable answers'
-          runbook_url: docs/runbooks/PostriderBlocklistDown.md
-      - alert: PostriderResolverBreaksDane
-        expr: 'max by (job, need) (label_replace(postrider_delivery_dnssec_missing, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}DANE does not work, because no resolver of a worker gives {{ $labels.need }}'
-          runbook_url: docs/runbooks/PostriderResolverBreaksDane.md
-      - alert: PostriderBounces
-        expr: 'sum by (job, tenant) (label_replace((postrider_delivery_tenant_outcomes_total{outcome="bounced"} and count_over_time(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h]) < on (job, instance) group_left max by (job, instance) (count_over_time(postrider_service_ready[1h])) unless postrider_delivery_tenant_outcomes_total{outcome="bounced"} <= increase(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h])) or increase(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, tenant) (label_replace((postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"} and count_over_time(postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"}[1h]) < on (job, instance) group_left max by (job, instance) (count_over_time(postrider_service_ready[1h])) unless postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"} <= increase(postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"}[1h])) or increase(postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.1 and sum by (job, tenant) (label_replace((postrider_delivery_tenant_outcomes_total{outcome="bounced"} and count_over_time(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h]) < on (job, instance) group_left max by (job, instance) (count_over_time(postrider_service_ready[1h])) unless postrider_delivery_tenant_outcomes_total{outcome="bounced"} <= increase(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h])) or increase(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 20'
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}More than 10 % of the mail of {{ $labels.tenant }} bounces'
-          runbook_url: docs/runbooks/PostriderBounces.md
-      - alert: PostriderComplaints
-        expr: 'sum by (job, tenant) (label_replace((postrider_feedback_tenant_events_total{kind="complained"} and count_over_time(postrider_feedback_tenant_events_total{kind="complained"}[1d]) < on (job, instance) group_left max by (job, instance) (count_over_time(postrider_service_ready[1d])) unless postrider_feedback_tenant_events_total{kind="complained"} <= increase(postrider_feedback_tenant_events_total{kind="complained"}[1d])) or increase(postrider_feedback_tenant_events_total{kind="complained"}[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 10 and sum by (job, tenant) (label_replace((postrider_feedback_tenant_events_total{kind="complained"} and count_over_time(postrider_feedback_tenant_events_total{kind="complained"}[1d]) < on (job, instance) group_left max by (job, instance) (count_over_time(postrider_service_ready[1d])) unless postrider_feedback_tenant_events_total{kind="complained"} <= increase(postrider_feedback_tenant_events_total{kind="complained"}[1d])) or increase(postrider_feedback_tenant_events_total{kind="complained"}[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, tenant) (label_replace((postrider_delivery_tenant_outcomes_total{outcome="delivered"} and count_over_time(postrider_delivery_tenant_outcomes_total{outcome="delivered"}[1d]) < on (job, instance) group_left max by (job, instance) (count_over_time(postrider_service_ready[1d])) unless postrider_delivery_tenant_outcomes_total{outcome="delivered"} <= increase(postrider_delivery_tenant_outcomes_total{outcome="delivered"}[1d])) or increase(postrider_delivery_tenant_outcomes_total{outcome="delivered"}[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.003'
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}More than 0.3 % of the recipients of {{ $labels.tenant }} report its mail as spam'
-          runbook_url: docs/runbooks/PostriderComplaints.md
-      - alert: PostriderGuardWarns
-        expr: 'max by (job, tenant) (label_replace(postrider_ingest_guard_warnings, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Mail of {{ $labels.tenant }} has too many dead addresses or complaints, and is still sent'
-          runbook_url: docs/runbooks/PostriderGuardWarns.md
-      - alert: PostriderCopiesMissing
-        expr: 'max by (job) (label_replace(postrider_queue_missing_copies, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Streams have fewer replicas than nats.replicas'
-          runbook_url: docs/runbooks/PostriderCopiesMissing.md
-      - alert: PostriderLimitsNotShared
-        expr: 'sum by (job) (label_replace(postrider_throttle_local, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Workers cannot reach Redis'
-          runbook_url: docs/runbooks/PostriderLimitsNotShared.md
-      - alert: PostriderJobQuarantined
-        expr: 'sum by (job) (label_replace(increase(postrider_delivery_outcomes_total{outcome="quarantined"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 0m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}A job was quarantined because it crashed workers or was damaged'
-          runbook_url: docs/runbooks/PostriderJobQuarantined.md
-      - alert: PostriderWebhooksFail
-        expr: 'sum by (job) (label_replace(postrider_webhooks_endpoints{state="failing"}, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0 or sum by (job) (label_replace(increase(postrider_webhooks_dropped_total[30m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}A webhook keeps failing, or misses events'
-          runbook_url: docs/runbooks/PostriderWebhooksFail.md
-      - alert: PostriderLogIsBehind
-        expr: 'min by (job) (label_replace(postrider_log_lag_seconds, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 300'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The message log is over 5 minutes behind'
-          runbook_url: docs/runbooks/PostriderLogIsBehind.md
-      - alert: PostriderLogHasGap
-        expr: 'sum by (job) (label_replace(increase(postrider_log_gaps_total[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 0m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The message log has missed events'
-          runbook_url: docs/runbooks/PostriderLogHasGap.md
-      - alert: PostriderLogIsFull
-        expr: 'max by (job) (label_replace(postrider_log_size_bytes, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / max by (job) (label_replace(postrider_log_limit_bytes, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.95 or sum by (job) (label_replace(increase(postrider_log_removed_bytes_total[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The message log has reached its size limit, or a tenant its share of it'
-          runbook_url: docs/runbooks/PostriderLogIsFull.md
       - alert: PostriderRestarts
         expr: 'max by (job, instance) (label_replace(resets(process_uptime_seconds[30m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 2 and max by (job, instance) (label_replace(last_over_time(postrider_service_ready[30m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)"))'
         for: 0m

@@ -77,6 +77,10 @@ class Calls(Transport):
         """Returns whose key this is, and what it may do."""
         return self._call("GET", "/v1/identity", fields)
 
+    def get_aws_credentials(self, **fields: Unpack[types.GetAwsCredentialsRequest]) -> types.AwsCredentials:
+        """Returns the AWS credentials that stand for this key in the API of SES (docs/vendors/ses.md)."""
+        return self._call("POST", "/v1/identity/aws-credentials", fields)
+
     def log_in(self, **fields: Unpack[types.LogInRequest]) -> types.Caller:
         """As `WhoAmI`, but recorded in the audit trail."""
         return self._call("POST", "/v1/identity/log-in", fields)
@@ -120,6 +124,14 @@ class Calls(Transport):
     def search_log_page(self, **fields: Unpack[types.SearchLogParams]) -> types.SearchResponse:
         """Returns one page of entries, with coverage."""
         return self._call("GET", "/v1/log", fields)
+
+    def list_events(self, **fields: Unpack[types.ListEventsParams]) -> Iterator[types.Event]:
+        """Lists events by the time at which they happened, oldest first."""
+        return self._pages("/v1/log/events", fields, "events")
+
+    def list_events_page(self, **fields: Unpack[types.ListEventsParams]) -> types.ListEventsResponse:
+        """Returns one page of events, with coverage."""
+        return self._call("GET", "/v1/log/events", fields)
 
     def cancel_messages(self, **fields: Unpack[types.CancelSelectedRequest]) -> types.CancelSelectedResponse:
         """Cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet."""
@@ -165,6 +177,10 @@ class Calls(Transport):
         """Removes a pool."""
         return self._call("DELETE", f"/v1/pools/{segment(name)}", {})
 
+    def list_problems(self, **fields: Unpack[types.ListProblemsParams]) -> types.ListProblemsResponse:
+        """Returns the current problems, the most severe first."""
+        return self._call("GET", "/v1/problems", fields)
+
     def get_queue(self, **fields: Unpack[types.GetQueueParams]) -> types.TopResponse:
         """Returns how much mail is waiting, and what limits it, by provider, recipient domain or tenant."""
         return self._call("GET", "/v1/queue", fields)
@@ -198,7 +214,7 @@ class Calls(Transport):
         return self._call("GET", "/v1/statistics", fields)
 
     def list_suppressions(self, **fields: Unpack[types.ListSuppressionsParams]) -> Iterator[types.Suppression]:
-        """Returns the current suppressions in pages, in no particular order."""
+        """Returns the current suppressions in pages."""
         return self._pages("/v1/suppressions", fields, "suppressions")
 
     def add_suppression(self, **fields: Unpack[types.AddSuppressionRequest]) -> types.Suppression:

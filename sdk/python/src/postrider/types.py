@@ -41,6 +41,7 @@ AddWebhookResponse = TypedDict("AddWebhookResponse", {
 # An API key: the bearer token of gRPC, and the password of SMTP submission.
 ApiKey = TypedDict("ApiKey", {
     "created_at": "str | None",
+    "default_class": "Class | None",
     "expires_at": "str | None",
     "last_used_at": "str | None",
     "name": "str",
@@ -75,6 +76,12 @@ AuditEntry = TypedDict("AuditEntry", {
     "request": "dict[str, str]",
     "result": "str",
     "tenant": "str",
+})
+
+# The credentials with which a client of SES signs its requests.
+AwsCredentials = TypedDict("AwsCredentials", {
+    "access_key_id": "str",
+    "secret_access_key": "str",
 })
 
 # A list that the operator has named.
@@ -123,6 +130,7 @@ Caller = TypedDict("Caller", {
     "expires_at": "str | None",
     "is_admin": "bool",
     "key_name": "str",
+    "quotas": "Quotas | None",
     "scopes": "list[Scope]",
     "session": "str",
     "tenant": "str",
@@ -147,6 +155,7 @@ CancelSelectedResponse = TypedDict("CancelSelectedResponse", {
 Cause = Literal["ended", "suspended", "planned", "retry", "turn", "queued", "no_worker", "sending"]
 
 ChangeKeyParams = TypedDict("ChangeKeyParams", {
+    "default_class": "Class | None",
     "expires_at": "str | datetime | None",
     "networks": "list[str]",
     "revision": "int",
@@ -163,7 +172,7 @@ ChangeWebhookParams = TypedDict("ChangeWebhookParams", {
 CheckBlocklistsRequest = TypedDict("CheckBlocklistsRequest", {
 }, total=False)
 
-CheckResult = Literal["passed", "failed", "unknown"]
+CheckResult = Literal["passed", "failed", "unknown", "near_limit"]
 
 CheckSourceParams = TypedDict("CheckSourceParams", {
     "to": "str",
@@ -182,6 +191,7 @@ Class = Literal["transactional", "bulk"]
 # Numbers of recipients.
 Counts = TypedDict("Counts", {
     "accepted": "int",
+    "bounce_rate": "Share | None",
     "bounce_reasons": "list[BounceCount]",
     "bounced": "int",
     "bounced_late": "int",
@@ -189,6 +199,7 @@ Counts = TypedDict("Counts", {
     "clicked": "int",
     "clicks": "int",
     "complained": "int",
+    "complaint_rate": "Share | None",
     "deferred": "int",
     "delivered": "int",
     "delivery_times": "list[DeliveryTimeCount]",
@@ -199,10 +210,12 @@ Counts = TypedDict("Counts", {
     "queued": "int",
     "recipients": "int",
     "suppressed": "int",
+    "unknown": "int",
     "unsubscribed": "int",
 })
 
 CreateKeyRequest = TypedDict("CreateKeyRequest", {
+    "default_class": "Class | None",
     "expires_at": "str | datetime | None",
     "name": "str",
     "networks": "list[str]",
@@ -349,6 +362,7 @@ Event = TypedDict("Event", {
     "message_id": "str",
     "next_attempt_at": "str | None",
     "occurred_at": "str | None",
+    "problem": "Problem | None",
     "recipient": "str",
     "recipient_key": "str",
     "reply": "Reply | None",
@@ -362,7 +376,7 @@ Event = TypedDict("Event", {
     "webhook": "str",
 })
 
-EventKind = Literal["accepted", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "complained", "unsubscribed", "suppressed", "opened", "clicked", "domain_verified", "domain_degraded", "webhook_disabled", "webhook_test", "warm_up_changed", "audit", "guard_paused", "guard_warned", "blocklist_listed", "blocklist_delisted"]
+EventKind = Literal["accepted", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "complained", "unsubscribed", "suppressed", "opened", "clicked", "domain_verified", "domain_degraded", "webhook_disabled", "webhook_test", "warm_up_changed", "audit", "problem_began", "problem_ended", "guard_paused", "guard_warned", "blocklist_listed", "blocklist_delisted"]
 
 ExplainMessageParams = TypedDict("ExplainMessageParams", {
     "tenant": "str",
@@ -392,6 +406,9 @@ FieldError = TypedDict("FieldError", {
     "detail": "str",
     "field": "str",
 })
+
+GetAwsCredentialsRequest = TypedDict("GetAwsCredentialsRequest", {
+}, total=False)
 
 GetDmarcSummaryParams = TypedDict("GetDmarcSummaryParams", {
     "tenant": "str",
@@ -545,7 +562,7 @@ ImportedAddress = TypedDict("ImportedAddress", {
 Interval = Literal["hour", "day"]
 
 # The state of one recipient's copy.
-JobState = Literal["queued", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "suppressed"]
+JobState = Literal["queued", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "suppressed", "unknown"]
 
 JobStatus = TypedDict("JobStatus", {
     "events": "list[Event]",
@@ -593,7 +610,7 @@ LearnedLimits = TypedDict("LearnedLimits", {
 })
 
 # In lower case and without its prefix, a name is also a `reason` of the metric `postrider.queue.waiting`.
-Limit = Literal["rate", "connections", "circuit_breaker", "provider", "no_worker", "suspended", "time", "no_connection", "silent_server", "source", "learned_rate", "learned_connections", "paused", "cap", "sending_domain", "warm_up"]
+Limit = Literal["rate", "connections", "circuit_breaker", "provider", "no_worker", "suspended", "time", "no_connection", "silent_server", "source", "learned_rate", "learned_connections", "paused", "cap", "sending_domain", "warm_up", "deferred"]
 
 LimitOrigin = Literal["set", "configured", "published", "kumomta", "guess"]
 
@@ -639,6 +656,25 @@ ListDomainsResponse = TypedDict("ListDomainsResponse", {
     "next_page_token": "str",
 })
 
+ListEventsParams = TypedDict("ListEventsParams", {
+    "tenant": "str",
+    "since": "str | datetime",
+    "until": "str | datetime",
+    "kinds": "list[EventKind]",
+    "tags": "list[str]",
+    "recipient": "str",
+    "header_message_id": "str",
+    "newest_first": "bool",
+    "page_token": "str",
+    "page_size": "int",
+}, total=False)
+
+ListEventsResponse = TypedDict("ListEventsResponse", {
+    "coverage": "LogCoverage | None",
+    "events": "list[Event]",
+    "next_page_token": "str",
+})
+
 ListGuardPoliciesResponse = TypedDict("ListGuardPoliciesResponse", {
     "default_in_force": "GuardPolicy | None",
     "policies": "list[GuardPolicy]",
@@ -670,6 +706,16 @@ ListPoolsResponse = TypedDict("ListPoolsResponse", {
     "pools": "list[Pool]",
     "revision": "int",
     "rules": "list[PoolRule]",
+})
+
+ListProblemsParams = TypedDict("ListProblemsParams", {
+    "tenant": "str",
+    "limit": "int",
+}, total=False)
+
+ListProblemsResponse = TypedDict("ListProblemsResponse", {
+    "more_problems": "int",
+    "problems": "list[Problem]",
 })
 
 ListSourcesResponse = TypedDict("ListSourcesResponse", {
@@ -803,13 +849,14 @@ LogOutResponse = TypedDict("LogOutResponse", {
 })
 
 # What has happened to a recipient's mail.
-LogStatus = Literal["queued", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "suppressed", "accepted", "bounced_late", "complained", "unsubscribed", "opened", "clicked"]
+LogStatus = Literal["queued", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "suppressed", "accepted", "bounced_late", "complained", "unsubscribed", "opened", "clicked", "unknown"]
 
 # What was submitted, and by whom.
 MessageSummary = TypedDict("MessageSummary", {
     "api_key": "str",
     "from": "str",
     "header_message_id": "str",
+    "original_recipient": "str",
     "size_bytes": "int",
     "subject": "str",
 })
@@ -826,6 +873,15 @@ OptOut = TypedDict("OptOut", {
     "address": "str",
     "opted_out": "bool",
 })
+
+# One recipient of a message, and what differs in their copy.
+Personalization = TypedDict("Personalization", {
+    "headers": "list[HeaderField]",
+    "subject": "str",
+    "tags": "dict[str, str]",
+    "to": "str",
+    "values": "dict[str, str]",
+}, total=False)
 
 # Sources that are used together.
 Pool = TypedDict("Pool", {
@@ -851,6 +907,20 @@ PoolRule = TypedDict("PoolRule", {
     "sender_domain": "str",
     "tenant": "str",
 }, total=False)
+
+# Something that stops or harms mail now, or soon will.
+Problem = TypedDict("Problem", {
+    "effect": "str",
+    "id": "str",
+    "kind": "str",
+    "remedy": "str",
+    "severity": "Severity | None",
+    "since": "str | None",
+    "stops_mail": "bool",
+    "subject": "str",
+    "summary": "str",
+    "tenant": "str",
+})
 
 # The limits of a provider before learning.
 ProviderLimits = TypedDict("ProviderLimits", {
@@ -916,6 +986,7 @@ RemoveSuppressionParams = TypedDict("RemoveSuppressionParams", {
     "all_tenants": "bool",
     "scope": "SuppressionScope",
     "list": "str",
+    "reason": "SuppressionReason",
 }, total=False)
 
 RemoveSuppressionResponse = TypedDict("RemoveSuppressionResponse", {
@@ -1005,6 +1076,7 @@ RotateWebhookSecretParams = TypedDict("RotateWebhookSecretParams", {
 
 RotateWebhookSecretResponse = TypedDict("RotateWebhookSecretResponse", {
     "previous_expires_at": "str | None",
+    "public_key": "str",
     "secret": "str",
 })
 
@@ -1067,7 +1139,9 @@ SendingDomain = TypedDict("SendingDomain", {
 
 # What became of the mail of today and the 6 days before, in UTC.
 SendingResults = TypedDict("SendingResults", {
+    "complaint_rate": "Share | None",
     "complaints": "int",
+    "dead_address_rate": "Share | None",
     "dead_addresses": "int",
     "delivered": "int",
     "delivered_with_feedback": "int",
@@ -1145,6 +1219,15 @@ SetWebhookEnabledParams = TypedDict("SetWebhookEnabledParams", {
     "enabled": "bool",
     "tenant": "str",
 }, total=False)
+
+# How urgent a problem is.
+Severity = Literal["warning", "critical"]
+
+# A rate: `part` divided by `whole`.
+Share = TypedDict("Share", {
+    "part": "int",
+    "whole": "int",
+})
 
 SoftBounce = TypedDict("SoftBounce", {
     "at": "str | None",
@@ -1254,6 +1337,8 @@ SubmitRequest = TypedDict("SubmitRequest", {
     "cc": "str | list[str]",
     "class": "Class | None",
     "class_": "Class | None",
+    "default_values": "dict[str, str]",
+    "dry_run": "bool",
     "from": "str",
     "from_": "str",
     "headers": "list[HeaderField]",
@@ -1261,10 +1346,11 @@ SubmitRequest = TypedDict("SubmitRequest", {
     "idempotency_key": "str",
     "lifetime_seconds": "int",
     "list": "str",
+    "personalizations": "list[Personalization]",
     "pool": "str",
     "raw": "bytes",
     "recipients": "list[str]",
-    "reply_to": "str",
+    "reply_to": "str | list[str]",
     "require_tls": "bool",
     "send_at": "str | datetime | None",
     "sender": "str",
@@ -1273,9 +1359,11 @@ SubmitRequest = TypedDict("SubmitRequest", {
     "text": "str",
     "to": "str | list[str]",
     "tracking": "MessageTracking | None",
+    "unescaped_placeholders": "list[str]",
 }, total=False)
 
 SubmitResponse = TypedDict("SubmitResponse", {
+    "header_message_id": "str",
     "message_id": "str",
     "recipients": "list[SubmittedRecipient]",
     "replayed": "bool",
@@ -1340,6 +1428,7 @@ Suspension = TypedDict("Suspension", {
 # A customer of the installation.
 Tenant = TypedDict("Tenant", {
     "added_at": "str | None",
+    "contacts": "list[str]",
     "counted_tags": "list[str]",
     "domains": "list[str]",
     "is_unreadable": "bool",
@@ -1423,6 +1512,7 @@ UnreadDmarcReport = TypedDict("UnreadDmarcReport", {
 
 UpdateTenantParams = TypedDict("UpdateTenantParams", {
     "added_at": "str | datetime | None",
+    "contacts": "list[str]",
     "counted_tags": "list[str]",
     "domains": "list[str]",
     "is_unreadable": "bool",
@@ -1495,6 +1585,7 @@ Webhook = TypedDict("Webhook", {
     "kinds": "list[EventKind]",
     "missed_since": "str | None",
     "name": "str",
+    "public_key": "str",
     "replay": "WebhookReplay | None",
     "settings_sha256": "str",
     "since": "str | None",
@@ -1516,7 +1607,7 @@ WebhookAttempt = TypedDict("WebhookAttempt", {
 })
 
 # The format of a request's body.
-WebhookFormat = Literal["standard", "ndjson", "listmonk"]
+WebhookFormat = Literal["standard", "ndjson", "listmonk", "resend", "mailgun", "sendgrid", "ses"]
 
 # A time span whose events are sent again.
 WebhookReplay = TypedDict("WebhookReplay", {
