@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::Context as _;
-use api::v1::SubmitRequest;
+use api::v1::submit_request::Content;
+use api::v1::{HeaderField, SubmitRequest};
 use postrider::local::free_port;
 use tests::{Api, PATIENCE, Setup, bulk, eventually, flush_all, letter};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -80,6 +81,31 @@ async fn a_reader_unsubscribes_with_one_click() -> anyhow::Result<()> {
     let why = cluster.verbs()?.run(&["suppression", "why", ANGRY]).await?;
     assert!(why.out.contains("bulk mail  complaint"), "{why:?}");
     assert!(why.out.contains("\n    report "), "{why:?}");
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn bulk_mail_without_a_link_gets_a_warning_and_is_a_problem() -> anyhow::Result<()> {
+    let mut cluster = Setup::new(PROGRAM).start_with(1).await?;
+    cluster.stack()?.add_domain(0, "acme.example").await?;
+    let (api, mut with_own_link) = (cluster.api(0)?, bulk(READER));
+    if let Some(Content::Parts(parts)) = &mut with_own_link.content {
+        let (name, value) = ("List-Unsubscribe".into(), "<https://acme.example/bye>".into());
+        parts.headers.push(HeaderField { name, value });
+    }
+    for request in [letter(READER), with_own_link] {
+        assert_eq!(api.submit(request).await?.warnings, [""; 0]);
+    }
+    let warnings = api.submit(bulk(READER)).await?.warnings;
+    assert!(warnings.concat().contains("feedback.unsubscribe_url"), "{warnings:?}");
+
+    // Unlike the list, doctor shows a cause at once.
+    let (config, verbs) = (cluster.stack()?.config_file().display().to_string(), cluster.verbs()?);
+    let doctor = ["doctor", "--config", &config, "--to", "gmail.example"];
+    eventually("it is a problem", PATIENCE, async || {
+        Ok(verbs.run(&doctor).await?.out.contains("unsubscribe_link_missing").then_some(()))
+    })
+    .await?;
     cluster.finish().await
 }
 

@@ -47,9 +47,9 @@ pub(super) fn wiring(
         config = place.file(CONFIG).display(),
         nats_config = place.file(NATS_CONFIG).display(),
         backup_dir = place.backup_dir.display(),
-        https = format_args!("{}:{}", ports.https_listen, https_listen.port()),
-        smtp = format_args!("{}:{}", ports.smtp_listen, smtp_listen.port()),
-        feedback = format_args!("{}:{}", ports.feedback_listen, feedback_listen.port()),
+        https = published(ports.https_listen, https_listen),
+        smtp = published(ports.smtp_listen, smtp_listen),
+        feedback = published(ports.feedback_listen, feedback_listen),
         redis_password = passwords.redis,
         postgres_password = postgres.text,
         wal = disk::wal_setting(storage),
@@ -76,4 +76,12 @@ pub(super) fn wiring(
             File::new(place.file(COMPOSE), Access::Operator, &compose)?,
         ],
     })
+}
+
+/// An entry of `ports`. Podman would take 0.0.0.0 for an address, and forward nothing.
+fn published(outside: SocketAddr, inside: SocketAddr) -> String {
+    match outside.ip().is_unspecified() {
+        true => format!("{}:{}", outside.port(), inside.port()),
+        false => format!("{outside}:{}", inside.port()),
+    }
 }

@@ -32,7 +32,7 @@ pub(super) fn for_compose(answers: &Answers, place: &Place) -> String {
 
   cd {directory}
   docker compose up --detach
-  alias postrider='docker compose exec --user root postrider /usr/local/bin/postrider'
+  alias postrider='docker compose exec --user 0 postrider /usr/local/bin/postrider'
   postrider apply --file {first_tenant} --profile admin
   postrider domain add {domain}
 
