@@ -31,6 +31,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".postrider.v1.SubmitRequest.default_values")
         // These hold private keys and passwords.
         .skip_debug([
+            ".postrider.v1.AwsCredentials",
             ".postrider.v1.DkimOptions",
             ".postrider.v1.WebhookSettings",
             ".postrider.internal.v1.WebhookSecrets",

@@ -17,3 +17,4 @@ mod redis_catches_up_after_a_pause;
 mod redis_fails_over;
 mod sigterm_drains_without_duplicates;
 mod sigterm_ends_sessions_in_every_state;
+mod soak;

@@ -18,6 +18,8 @@
 
 mod short_forms;
 
+mod text;
+
 use std::sync::LazyLock;
 
 use prost::Name;
@@ -26,6 +28,8 @@ use prost_reflect::{
     MessageDescriptor, SerializeOptions, Value as Field,
 };
 use serde_json::Value;
+
+pub use self::text::{count_values, count_values_except, well_formed};
 
 /// Errors may quote the input, so their text is cut off.
 const MAX_PROBLEM_CHARS: usize = 400;

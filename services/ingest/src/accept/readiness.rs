@@ -1,5 +1,7 @@
 //! Decides whether ingest accepts messages now: only while the queue stores them safely and has room.
 
+mod growth;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +16,10 @@ use telemetry::Gauge;
 use tokio::time::Instant;
 use tonic_health::server::HealthReporter;
 
+use self::growth::Growth;
 use crate::problems::{MAX_STORAGE_USAGE, MAX_USAGE_FOR_BULK, storage_problem};
 
-/// How often the nats-servers are checked. A reconnect also triggers a check.
+/// How often the nats-servers are checked. A reconnect also triggers a check, and so does much new mail.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The minimum delay before a scan for overdue schedules. It is longer than nats-server's own lag
@@ -63,12 +66,15 @@ impl State {
 
 /// Read by every call, written by [`watch`]; cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Readiness(Arc<RwLock<State>>);
+pub(crate) struct Readiness {
+    state: Arc<RwLock<State>>,
+    growth: Arc<Growth>,
+}
 
 impl Readiness {
     /// Ready: the queue was checked when the process started.
     pub(crate) fn ready() -> Self {
-        Self(Arc::new(RwLock::new(State::Ready)))
+        Self { state: Arc::new(RwLock::new(State::Ready)), growth: Arc::default() }
     }
 
     /// Returns a refusal unless the queue can store messages safely.
@@ -108,6 +114,11 @@ impl Readiness {
         Err(Refusal::new(Reason::QueueFull, problem).retry(CHECK_INTERVAL))
     }
 
+    /// Notes that this many `bytes` are being stored.
+    pub(crate) fn count(&self, bytes: usize) {
+        self.growth.add(bytes as u64);
+    }
+
     /// Waits until the state is one of `states`.
     async fn wait_for(&self, states: &[State]) {
         while !states.contains(&self.get()) {
@@ -116,7 +127,7 @@ impl Readiness {
     }
 
     fn get(&self) -> State {
-        *self.0.read()
+        *self.state.read()
     }
 
     /// Records that the connection to NATS is lost.
@@ -150,7 +161,7 @@ impl Readiness {
     }
 
     fn set(&self, state: State) {
-        let mut current = self.0.write();
+        let mut current = self.state.write();
         let before = std::mem::replace(&mut *current, state);
         if before == state {
             return;
@@ -184,6 +195,7 @@ pub(crate) async fn watch(
             () = shutdown.requested() => break,
             changed = connections.changed() => if changed.is_err() { break },
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            () = readiness.growth.needs_check() => {}
         }
         check_queue(&queue, &readiness, &reporter).await;
         reporter.report(readiness.get()).await;
@@ -226,6 +238,7 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, reporter: &Reporter) 
     }
     if let Ok(condition) = &checked {
         reporter.storage_usage.set([([], condition.fullness)]);
+        readiness.growth.set_storage(condition.smallest_storage);
     }
     readiness.update(&checked);
 }

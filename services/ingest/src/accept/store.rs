@@ -50,7 +50,7 @@ impl Acceptor {
         let jobs = screened.to_queue().into_iter().map(|one| draft.job(&one, content));
         let published: Vec<Published> = stream::iter(traced(numbered(jobs), storing.as_ref()))
             .map(|job| async {
-                let stored = self.publish_job(draft, &job, earlier, &copies).await;
+                let stored = self.publish_job(&job, earlier, &copies).await;
                 Published { recipient: job.recipient, job: job.id, suppressed: None, stored }
             })
             .buffered(MAX_IN_FLIGHT)
@@ -61,7 +61,6 @@ impl Acceptor {
 
     async fn publish_job(
         &self,
-        draft: &Draft,
         job: &Job,
         earlier: EarlierCall,
         copies: &Copies<'_>,

@@ -100,7 +100,7 @@ fn overview_health() -> Vec<Panel> {
             "NATS storage",
             SHARE,
             shown(&QUEUE_USAGE).max(&[]),
-            "Of the fullest nats-server. At 80 % ingest refuses mail.",
+            "Of the fullest nats-server. At 75 % ingest refuses bulk mail, and at 80 % all mail.",
         )
         .thresholds(STORAGE),
         gauge(

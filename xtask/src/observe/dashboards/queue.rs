@@ -52,7 +52,7 @@ fn room() -> Vec<Panel> {
     let bounded = shown(&STREAM_USAGE).except("stream", ROLLING_STREAMS);
     vec![
         Panel::lines("Storage of the fullest nats-server", SHARE, shown(&QUEUE_USAGE).max(&[]), "used",
-            "At 70 % an alert fires. At 80 % ingest refuses mail.").thresholds(STORAGE),
+            "At 70 % an alert fires. At 75 % ingest refuses bulk mail, and at 80 % all mail.").thresholds(STORAGE),
         Panel::lines("Redis memory", BYTES, shown(&REDIS_MEMORY).max(&[]), "used",
             "It grows with the mail of the last `redis.retention`. Overview shows it as a share of the limit."),
         Panel::lines("Suppression list", COUNT, shown(&SUPPRESSION_ENTRIES).max(&[]), "entries",
