@@ -147,7 +147,7 @@ ghost() {
     cd package
     pnpm install --silent --prod --ignore-scripts
     cd -P node_modules/better-sqlite3
-    CFLAGS=-O0 CXXFLAGS=-O0 node "$ghost/node/lib/node_modules/npm/node_modules/node-gyp/bin/node-gyp.js" rebuild --silent --nodedir="$ghost/node" >/dev/null
+    CFLAGS=-O0 CXXFLAGS="-O0 -w" node "$ghost/node/lib/node_modules/npm/node_modules/node-gyp/bin/node-gyp.js" rebuild --silent --nodedir="$ghost/node" >/dev/null
     touch "$ghost/installed"
 }
 
