@@ -11,7 +11,8 @@
 //!
 //! The other modules:
 //!
-//! - `certificate`: the TLS certificate of all listeners.
+//! - `certificate`: the TLS certificates of all listeners, from files or by ACME.
+//! - `site`: the public port, which also serves the console and links.
 //! - `problems`: the problems of NATS and Redis, for the list of problems.
 //! - `audit`: records who has changed or exported what.
 //! - `bounce_mail`: notifies SMTP senders of messages that failed later.
@@ -32,6 +33,7 @@ pub mod metrics;
 mod own_mail;
 mod problems;
 mod service;
+mod site;
 mod smtp;
 
 pub use certificate::check_certificate;
@@ -39,3 +41,4 @@ pub use http::openapi;
 pub use own_mail::OwnSender;
 pub use problems::storage_problem;
 pub use service::{Deps, Ingest};
+pub use site::Neighbours;

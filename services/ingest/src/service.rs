@@ -1,6 +1,7 @@
 //! Starts and stops the listener and the tasks of the service.
 
 mod accepting;
+mod public;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,14 +23,17 @@ use tokio::net::TcpListener;
 use tonic::service::Routes;
 
 use self::accepting::{agent, bouncer, readiness, submission};
+use self::public::Public;
 use crate::accept::agent::SubmissionAgent;
 use crate::audit::{self, Trail};
 use crate::certificate::Certificate;
 use crate::config::Config;
 use crate::grpc::admission::Admission;
-use crate::grpc::connections;
+use crate::grpc::connections::{self, Port};
+use crate::grpc::encryption::Encryption;
 use crate::http::{self, Signatures};
 use crate::own_mail::{self, OwnSender};
+use crate::site::Neighbours;
 use crate::smtp::SmtpListeners;
 
 /// How long shutdown waits for pending writes to Redis.
@@ -51,6 +55,12 @@ pub struct Deps {
     pub links: Option<(tracking::BaseUrl, tracking::LinkKeys)>,
     /// The keys from which the AWS credentials of API keys derive, if the installation has a secret.
     pub aws_keys: Option<AwsKeys>,
+    /// The address of the unsubscribe page, if the installation has one.
+    pub unsubscribe_url: Option<String>,
+    /// Encrypts the private keys of certificates.
+    pub sealer: Option<Arc<signing::Sealer>>,
+    /// Looks up a name before its certificate is ordered.
+    pub dns: Arc<routing::Records>,
     /// The From address of Postrider's own mail.
     pub own_sender: OwnSender,
     /// The suppression list.
@@ -70,6 +80,7 @@ pub struct Ingest {
     listener: TcpListener,
     certificate: Option<Arc<Certificate>>,
     smtp: SmtpListeners,
+    public: Option<Public>,
     own_mail: (OwnMail, Letters),
 }
 
@@ -81,7 +92,18 @@ impl Ingest {
         let listener = TcpListener::bind(config.listen).await;
         let listener =
             listener.with_context(|| format!("listen on ingest.listen {}", config.listen))?;
-        Ok(Self { config, deps, listener, certificate, smtp, own_mail: OwnMail::channel() })
+        let public = match config.https.clone().zip(certificate.clone()) {
+            Some((https, certificate)) => Some(Public::bind(https, certificate).await?),
+            None => None,
+        };
+        Ok(Self { config, deps, listener, certificate, smtp, public, own_mail: OwnMail::channel() })
+    }
+
+    /// Also serves these pages on the public port, if there is one.
+    pub fn publish(&mut self, neighbours: Neighbours) {
+        if let Some(public) = &mut self.public {
+            public.neighbours = neighbours;
+        }
     }
 
     /// The address of the API.
@@ -114,7 +136,8 @@ impl Ingest {
     /// Serves mail, and the other calls of the API in `routes`, until the shutdown of `tasks`. Then finishes the open
     /// calls, and waits for `tasks`.
     pub async fn run(self, access: Access, routes: Routes, tasks: Tasks) -> anyhow::Result<()> {
-        let Self { config, deps, listener, certificate, smtp, own_mail: (_, letters) } = self;
+        let Self { config, deps, listener, certificate, smtp, public, own_mail: (_, letters) } =
+            self;
         let drain_deadline = config.drain_deadline;
         let Services { routes, agent } =
             start_services(config.clone(), &access, routes, &deps, &tasks).await?;
@@ -122,7 +145,14 @@ impl Ingest {
         tasks
             .keep("queue own mail", own_mail::run(letters, deps.own_sender.clone(), agent.clone()));
         tasks.keep("keep time", deps.queue.keep_time());
-        let tls = certificate.as_ref().map(|one| one.server(&["h2", "http/1.1"]));
+        let public = match public {
+            Some(public) => Some(public.start(routes.clone(), &deps, &tasks).await?),
+            None => None,
+        };
+        let encryption = match &certificate {
+            Some(certificate) => Encryption::Optional(certificate.server(&["h2", "http/1.1"])?),
+            None => Encryption::Off,
+        };
         if let Some(certificate) = certificate {
             certificate.observe(&deps.metrics);
             tasks.keep("follow the certificate", certificate.follow());
@@ -130,8 +160,12 @@ impl Ingest {
         tracing::info!(address = %listener.local_addr()?, "ingest listening");
         let clients = Tasks::new(tasks.shutdown().clone());
         smtp.serve(&config, keys, agent, Arc::clone(&memory), &clients)?;
-        let budget = memory.connection_budget();
-        connections::serve(listener, tls.transpose()?, routes, budget, &clients).await;
+        // Each port has a budget of its own, so that the public cannot displace the operator's connections.
+        let (proxies, budget) = (&config.trusted_proxies, memory.connection_budget());
+        let ports = public.into_iter().chain([Port { listener, encryption, routes }]);
+        let serving =
+            Vec::from_iter(ports.map(|port| connections::serve(port, proxies, budget, &clients)));
+        futures_util::future::join_all(serving).await;
         if clients.finish(drain_deadline).await.is_err() {
             tracing::warn!("calls still open at the deadline, ending them");
         }

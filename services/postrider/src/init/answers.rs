@@ -6,10 +6,11 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 
 use anyhow::{Context as _, bail, ensure};
+use clap::ValueEnum;
 use model::{Address, Domain, Endpoint};
 
 use super::machine::{is_public, outgoing_address};
-use super::{InitArgs, Refusal};
+use super::{Https, InitArgs, Refusal};
 
 /// The names and the address of an installation.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub(super) struct Answers {
     pub(super) hostname: Domain,
     /// The address that receivers see.
     pub(super) ip: Ipv4Addr,
+    /// The source of the certificates.
+    pub(super) https: Https,
     /// The relay for all mail.
     pub(super) relay: Option<Endpoint>,
     /// The address that gets notices.
@@ -37,6 +40,14 @@ impl<T: FromStr> FromStr for Optional<T> {
     }
 }
 
+impl FromStr for Https {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        <Self as ValueEnum>::from_str(text, true).map_err(|_| "must be acme, own or proxy")
+    }
+}
+
 impl Answers {
     /// Takes the answers from the flags. On a terminal, asks for the missing ones.
     pub(super) fn collect(args: &InitArgs) -> anyhow::Result<Self> {
@@ -49,7 +60,7 @@ impl Answers {
     }
 
     /// The domain of the envelope sender, as `domain add` chooses it.
-    pub(super) fn return_path(&self) -> String {
+    fn return_path(&self) -> String {
         format!("bounces.{}", self.domain)
     }
 
@@ -59,6 +70,7 @@ impl Answers {
                 domain: domain.clone(),
                 hostname: hostname.clone(),
                 ip,
+                https: args.https.unwrap_or(Https::Acme),
                 relay: args.relay.clone(),
                 contact: args.contact.clone(),
             });
@@ -101,6 +113,14 @@ impl Answers {
             }
         };
         // Whoever gives every answer as a flag expects no question.
+        let https = match args.https.is_some() || Self::from_flags(args).is_ok() {
+            true => args.https.unwrap_or(Https::Acme),
+            false => {
+                let question =
+                    "Certificates: acme (from Let's Encrypt, whose terms you accept), own or proxy";
+                ask(question, Some("acme".to_owned()), input, output)?
+            }
+        };
         let relay = match args.relay.is_some() || Self::from_flags(args).is_ok() {
             true => args.relay.clone(),
             false => {
@@ -115,7 +135,7 @@ impl Answers {
                 ask::<Optional<_>>(question, None, input, output)?.0
             }
         };
-        Ok(Self { domain, hostname, ip, relay, contact })
+        Ok(Self { domain, hostname, ip, https, relay, contact })
     }
 
     fn check(&self) -> anyhow::Result<()> {
@@ -182,7 +202,8 @@ mod tests {
 
     #[test]
     fn a_wrong_answer_is_asked_again_and_an_empty_one_takes_the_default() {
-        let mut input = "shop\n\nshop.example\n\n192.0.2\n192.0.2.10\n\nann@b.example\n".as_bytes();
+        let mut input =
+            "shop\n\nshop.example\n\n192.0.2\n192.0.2.10\n\n\nann@b.example\n".as_bytes();
         let mut output = Vec::new();
         let answers = Answers::ask(&args(""), &mut input, &mut output).unwrap();
         let flags = args(

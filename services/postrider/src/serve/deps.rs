@@ -47,6 +47,12 @@ pub(crate) async fn queue(
     if config.nats.is_lazy() {
         tracing::warn!("nats.sync is allow-lazy: a power cut can lose accepted mail");
     }
+    let backup = queue.backup();
+    if with_retries(shutdown, || backup.is_restoring()).await? {
+        bail!(
+            "a restore has not finished, so records are missing; wait for it, or run `postrider restore` again"
+        );
+    }
     let lanes = with_retries(shutdown, || config.nats.lanes_of(&queue)).await?;
     queue.set_hashed_lanes(lanes);
     with_retries(shutdown, || queue.set_up()).await?;
@@ -89,7 +95,7 @@ pub(crate) async fn queue_of_feedback(
 }
 
 /// Retries transient errors until the startup timeout.
-async fn with_retries<T, F, Trying>(shutdown: &Shutdown, attempt: F) -> anyhow::Result<T>
+pub(crate) async fn with_retries<T, F, Trying>(shutdown: &Shutdown, attempt: F) -> anyhow::Result<T>
 where
     F: Fn() -> Trying,
     Trying: Future<Output = Result<T, SetupError>>,
@@ -206,6 +212,7 @@ pub(crate) async fn api(
 ) -> anyhow::Result<(ingest::Deps, control::Deps)> {
     let history = history(config).await?;
     await_keys(&history, shutdown).await;
+    let domains = domains(config)?;
     let log = message_log(config);
     let ingest = ingest::Deps {
         queue: records.queue().clone(),
@@ -215,6 +222,9 @@ pub(crate) async fn api(
         clock: Arc::new(SystemClock),
         links: config.feedback.tracking_url.clone().zip(link_keys(config, &[])?),
         aws_keys: aws_keys(config)?,
+        unsubscribe_url: config.feedback.unsubscribe_url.clone(),
+        sealer: domains.sealer.clone(),
+        dns: Arc::clone(&domains.dns),
         own_sender: own_sender(config),
         suppressions: suppressions.clone(),
         health: observed.health.of("ingest"),
@@ -227,7 +237,7 @@ pub(crate) async fn api(
         history,
         log,
         clock: Arc::new(SystemClock),
-        domains: domains(config)?,
+        domains,
         suppressions: SuppressionDeps { known: suppressions.clone(), rules: config.suppression },
         webhook_addresses: config.events.webhooks.dialable(),
         has_unsubscribe_page: config.feedback.unsubscribe_url.is_some(),
