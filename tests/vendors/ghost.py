@@ -116,7 +116,7 @@ def check(email_id, proxy):
     trial.copies("Grüße", len(copies))
 
 
-trial.call("PATCH /v1/tenants/default", {"tracking": {"mode": "individual"}})
+trial.call("PATCH /v1/tenants/default", {"tracking": {"opens": False, "clicks": False, "mode": "individual"}})
 with trial.Proxy(dropping=1) as lossy:
     ghost = start(lossy.url)
     try:
