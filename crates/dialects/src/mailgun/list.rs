@@ -51,7 +51,8 @@ struct Location {
 pub(super) fn first_page(head: &Parts) -> Result<Call, Error> {
     let (mut cursor, mut begin, mut end, mut ascending) = (Cursor::default(), None, None, None);
     let query = url_encoded(head.uri.query().unwrap_or_default().to_owned().into());
-    for entry in query.filter(|entry| !entry.value.is_empty()) {
+    // The client for JavaScript writes an option without a value as "undefined".
+    for entry in query.filter(|entry| !entry.value.is_empty() && entry.value != "undefined") {
         let (name, text) = (entry.name.as_str(), entry.text()?);
         match name {
             "begin" => begin = Some(time(name, &text)?),
