@@ -85,7 +85,7 @@ async fn a_pause_is_told(cluster: &Cluster, receiver: &Receiver) -> anyhow::Resu
     })
     .await?;
     // A suspension of the tenant does not stop its notice.
-    cluster.administer("suspend --tenant acme --for 1h").await?;
+    cluster.administer("suspend --tenant acme --for 1h --reason review").await?;
     submit_all(&api, (0..7).map(|n| spring(format!("reader{n}@gmail.example"))), drop).await?;
 
     let events = requests(receiver, "app").await?;
