@@ -1,4 +1,4 @@
-//! Checks that Redis is of a kind that Postrider can use.
+//! Checks that Redis is of a kind that Postrider can use, and that it can write.
 
 use std::fmt;
 
@@ -28,6 +28,12 @@ impl fmt::Display for WrongKind {
 }
 
 impl History {
+    /// Whether the last write to its append-only file has failed. Redis then refuses all writes.
+    pub async fn cannot_write(&self) -> Result<bool, HistoryError> {
+        let info: InfoDict = self.inner.link.probe(redis::cmd("INFO").arg("persistence")).await?;
+        Ok(info.get::<String>("aof_last_write_status").is_some_and(|status| status != "ok"))
+    }
+
     /// The kind of server, unless it is a single primary. Uses `INFO`, because managed servers often forbid `CONFIG`.
     pub async fn wrong_kind(&self) -> Result<Option<WrongKind>, HistoryError> {
         let info: InfoDict = self.inner.link.probe(&redis::cmd("INFO")).await?;

@@ -28,7 +28,9 @@ pub fn storage_problem(checked: &Result<ClusterStatus, SetupError>) -> Option<Pr
     match checked {
         Ok(ClusterStatus { write_error: Some(error), .. })
         | Err(SetupError::CannotWrite { problem: error, .. }) => {
-            let summary = sentence(&format!("The nats-server cannot write to its disk: {error}"));
+            // The stream and the file before the cause are only the first that failed.
+            let cause = error.rsplit(": ").next().unwrap_or(error);
+            let summary = sentence(&format!("The nats-server cannot write to its disk: {cause}"));
             Some(kinds::DISK_FULL.about("", summary))
         }
         Ok(status) => {

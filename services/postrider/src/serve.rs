@@ -15,6 +15,7 @@ use anyhow::Context as _;
 use clap::Args;
 use console::Console;
 use delivery::Delivery;
+use delivery::config::DaneMode;
 use egress::Egress;
 use feedback::Feedback;
 use ingest::{Ingest, Neighbours};
@@ -276,6 +277,10 @@ async fn services(
             (Provider::new(&provider.name), hosts.collect())
         });
         config.delivery.providers.extend(simulated);
+        // The simulator's DNS is not signed.
+        if config.delivery.tls.dane == DaneMode::Auto {
+            config.delivery.tls.dane = DaneMode::Off;
+        }
         let own_name = || "mail.postrider.example".to_owned();
         config.delivery.ehlo_name.get_or_insert_with(own_name);
         config.delivery.dialable = vec!["127.0.0.0/8".parse().context("read the loopback range")?];

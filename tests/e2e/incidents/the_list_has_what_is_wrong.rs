@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::v1::EventKind;
+use delivery::config::DaneMode;
 use mailsim::config::Tls;
 use postrider::local::{Service, free_port};
 use tests::{
@@ -50,7 +51,10 @@ async fn each_incident_is_listed_until_it_is_repaired() -> anyhow::Result<()> {
         Ok(cluster.administer("relay list").await?.contains("refused").then_some(()))
     })
     .await?;
-    let environment = [("POSTRIDER__DELIVERY__DNS_SERVERS", "127.0.0.1:9")];
+    let environment = [
+        ("POSTRIDER__DELIVERY__DNS_SERVERS", "127.0.0.1:9"),
+        ("POSTRIDER__DELIVERY__TLS__DANE", "auto"),
+    ];
     cluster.start_service(&Service {
         environment: &environment,
         ..Service::new("blind", "delivery")
@@ -117,6 +121,8 @@ async fn start() -> anyhow::Result<(Cluster, Api)> {
         );
         config.mailsim.providers.push(odd_provider("distrusting", Tls::Offered, &refusal));
         config.delivery.providers = ["distrusting", "gmail", "outlook"].map(|name| limited(name, 100)).into();
+        // The simulator's DNS is not signed, which is a problem.
+        config.delivery.tls.dane = DaneMode::Off;
         config.delivery.retry_delays = vec!["1h".into()];
     });
     let mut cluster = setup.start_with(1).await?;

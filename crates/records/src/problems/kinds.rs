@@ -132,6 +132,10 @@ kinds! {
         "`redis.url` leads to a replica, a Redis Cluster or a Sentinel.",
         "Mail is sent, but its status is not stored, and a repeated call may send it twice.",
         "Make `redis.url` name one primary, or its Sentinels with `redis+sentinel://`.");
+    REDIS_CANNOT_WRITE = critical("redis_cannot_write", 0,
+        "Redis cannot write its append-only file.",
+        "Mail is sent, but its status is not stored, and a repeated call may send it twice.",
+        "Free space on the disk of Redis. It then recovers by itself.");
     REDIS_FULL = critical("redis_full", 0,
         "Redis has used all of its `maxmemory`.",
         "Mail is sent, but its status is not stored, and a repeated call may send it twice.",

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join3;
-use model::{DirectoryRecord, DomainState, domain_prefix};
+use model::{DirectoryRecord, DomainState, Problem, domain_prefix};
 use queue::{Queue, Usage};
 use records::problems::{Reporter, kinds};
 use records::{Directory, Problems};
@@ -188,10 +188,7 @@ async fn redis(metrics: &Metrics, history: History, problems: Reporter) {
                 memory.set([([], used as f64)]);
                 let used = limit.map(|limit| used as f64 / limit as f64);
                 share.set(used.map(|used| ([], used)));
-                let wrong = history.wrong_kind().await.ok().flatten();
-                let wrong =
-                    wrong.map(|kind| kinds::REDIS_UNUSABLE.about("", format!("Redis is {kind}.")));
-                problems.set(wrong.or(used.and_then(redis_problem)));
+                problems.set(unusable(&history).await.or(used.and_then(redis_problem)));
             }
             Err(error) => {
                 tracing::debug!(%error, "memory of redis not measured");
@@ -202,6 +199,15 @@ async fn redis(metrics: &Metrics, history: History, problems: Reporter) {
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The problem of a Redis that answers, and stores nothing.
+async fn unusable(history: &History) -> Option<Problem> {
+    if let Some(kind) = history.wrong_kind().await.ok()? {
+        return Some(kinds::REDIS_UNUSABLE.about("", format!("Redis is {kind}.")));
+    }
+    let problem = kinds::REDIS_CANNOT_WRITE.about("", "Redis cannot write to its disk.");
+    history.cannot_write().await.ok()?.then_some(problem)
 }
 
 async fn domains(metrics: &Metrics, directory: Directory<DirectoryRecord>) {
