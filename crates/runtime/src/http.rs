@@ -6,7 +6,7 @@
 //! Invariant: a request that has arrived is answered, however many connections follow it.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -20,6 +20,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -52,28 +53,33 @@ pub struct HttpLimits {
 
 /// The pages of a service, for a port that another service of this process owns. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Pages(Arc<OnceLock<(Router, usize)>>);
+pub struct Pages(Arc<Mutex<Option<(Router, usize)>>>);
 
 impl Pages {
     /// Lets `router` answer from now on. `body_bytes` is as in [`HttpLimits`].
     pub fn open(&self, router: Router, body_bytes: usize) {
-        self.0.get_or_init(|| (router, body_bytes));
+        *self.0.lock() = Some((router, body_bytes));
+    }
+
+    /// Stops answering, and drops the router. Its service may wait for that at shutdown.
+    pub fn close(&self) {
+        *self.0.lock() = None;
     }
 
     /// Answers a request of `client` as [`serve_http_with`] would. The caller limits the number of requests.
     pub async fn answer(&self, request: Request<Body>, client: IpAddr) -> Response {
-        let Some((router, body_bytes)) = self.0.get() else {
+        let open = self.0.lock().clone();
+        let Some((router, body_bytes)) = open else {
             return (StatusCode::SERVICE_UNAVAILABLE, "Please try again in a minute.\n")
                 .into_response();
         };
         let (mut head, body) = request.into_parts();
         head.extensions.clear();
         head.extensions.insert(SocketAddr::new(client, 0));
-        let body = tokio::time::timeout(CONNECTION_TIMEOUT, read_body(body, *body_bytes)).await;
+        let body = tokio::time::timeout(CONNECTION_TIMEOUT, read_body(body, body_bytes)).await;
         match body.unwrap_or(Err(StatusCode::REQUEST_TIMEOUT)) {
             Ok(body) => {
-                let answer =
-                    TowerToHyperService::new(router.clone()).call(Request::from_parts(head, body));
+                let answer = TowerToHyperService::new(router).call(Request::from_parts(head, body));
                 answer.await.into_response()
             }
             Err(status) => status.into_response(),

@@ -163,6 +163,8 @@ impl Feedback {
         tracing::info!(%address, "feedback listening");
         tasks.spawn_vital("read reports", Arc::new(reader).run(tasks.clone()));
         tasks.shutdown().requested().await;
+        // The task that stores opens and clicks ends only when their routes are gone.
+        pages.close();
         if let Err(busy) = tasks.finish(config.drain_deadline).await {
             tracing::warn!(%busy, "feedback stopped at its deadline");
         }
