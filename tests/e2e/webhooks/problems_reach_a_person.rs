@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use api::v1::{Class, SubmitRequest};
+use delivery::config::DaneMode;
 use mailsim::ledger::Entry;
 use tests::{Cluster, Hook, PATIENCE, Receiver, eventually, letter, sized, submit_all};
 
@@ -20,6 +21,9 @@ const NOTICE_TIME: Duration = PATIENCE.saturating_add(Duration::from_secs(180));
 async fn problems_reach_a_person() -> anyhow::Result<()> {
     let receiver = Receiver::start().await?;
     let setup = setup().tenant("globex").saying_anything().configured(|config| {
+        // Otherwise these would be problems too: the simulator's DNS is not signed, and bulk mail needs a link.
+        config.delivery.tls.dane = DaneMode::Off;
+        config.feedback.unsubscribe_url = "https://mail.acme.example/unsubscribe".into();
         config.notices.contacts = vec![OPERATOR.into()];
         config.notices.slack_url = receiver.url("slack");
         config.notices.heartbeat_url = receiver.url("heartbeat");
