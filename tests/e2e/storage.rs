@@ -4,6 +4,7 @@ mod a_backlog_costs_little;
 mod a_big_provider_has_lanes_of_its_own;
 mod a_delivered_message_leaves_little;
 mod a_duplicated_job_is_sent_once;
+mod a_large_backlog_has_a_calendar;
 mod a_recall_moves_each_job_once;
 mod a_redelivered_job_is_sent_once;
 mod accepted_means_synced;
