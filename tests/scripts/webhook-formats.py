@@ -27,7 +27,7 @@ FORMATS = {
     "resend": (resend.ResendTrackingWebhookView, "signing_secret", "secret"),
     "mailgun": (mailgun.MailgunTrackingWebhookView, "webhook_signing_key", "secret"),
     "sendgrid": (sendgrid.SendGridTrackingWebhookView, "tracking_webhook_verification_key", "public_key"),
-    "ses": (amazon_ses.AmazonSESTrackingWebhookView, "basic_auth", None),
+    "ses": (amazon_ses.AmazonSESTrackingWebhookView, "webhook_secret", None),
 }
 PASSWORD = "user:right"
 views, events = {}, queue.Queue()
@@ -52,7 +52,8 @@ def call(route, body):
 
 def trust(name, key):
     view, setting, _ = FORMATS[name]
-    views[name] = view.as_view(**{setting: key})
+    # Django passes only arguments that the class has an attribute for.
+    views[name] = type(name, (view,), {setting: None}).as_view(**{setting: key})
 
 
 def status_of_test(name):

@@ -169,7 +169,7 @@ fn table(keys: &[ApiKey]) -> Table {
         ];
         table.row(cells.map(Cell::new));
         if let Some(class) = api::named_class(key.default_class) {
-            table.note(Column::Text("DEFAULT CLASS"), &format!("its mail is {class} by default"));
+            table.note(Column::Text("DEFAULT CLASS"), class.as_str());
         }
     }
     table
