@@ -13,6 +13,7 @@ use model::escape_line;
 
 use super::args::selection::words;
 use super::args::time::time_or_age;
+use super::log::output::warn_about;
 use super::privacy::audit;
 use crate::client::{ApiClient, CommonArgs, Output};
 use crate::print::event::event_line;
@@ -118,6 +119,9 @@ async fn list(client: &ApiClient, args: &EventsArgs) -> anyhow::Result<()> {
     let zone = TimeZone::system();
     loop {
         let page = client.log().list_events(request.clone()).await?.into_inner();
+        if request.page_token.is_empty() {
+            warn_about(&page.coverage.unwrap_or_default(), request.since);
+        }
         for event in page.events {
             match print(&WatchResponse { event: Some(event), cursor: String::new() }, args, &zone) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),

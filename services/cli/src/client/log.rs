@@ -1,6 +1,6 @@
 //! `postrider log`: searches the message log. Its folder has `stats` and `usage`.
 
-mod output;
+pub(super) mod output;
 pub(crate) mod stats;
 pub(crate) mod usage;
 

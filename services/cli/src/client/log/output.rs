@@ -74,7 +74,7 @@ fn harmless(text: &str) -> String {
 }
 
 /// Says on standard error which events an answer about the mail from `since` on lacks.
-pub(super) fn warn_about(coverage: &LogCoverage, since: Option<prost_types::Timestamp>) {
+pub(crate) fn warn_about(coverage: &LogCoverage, since: Option<prost_types::Timestamp>) {
     for warning in warnings(coverage, since, SystemClock.now()) {
         print_stderr(format!("warning: {warning}"));
     }
