@@ -99,7 +99,9 @@ async fn a_pause_is_told(cluster: &Cluster, receiver: &Receiver) -> anyhow::Resu
     assert_eq!(event["data"]["problem"]["kind"], "guard_paused");
     let posted = requests(receiver, "slack").await?;
     ensure!(posted.len() == 1 && posted[0].body.contains("spring"), "{posted:?}");
-    for part in ["wait", "expire", "postrider resume"] {
+    for part in
+        [" messages, of which the first expires at ", "postrider cancel", "postrider resume"]
+    {
         ensure!(posted[0].body.contains(part), "{part}: {posted:?}");
     }
     let notice = arrival(cluster, ACME, 1).await?;
