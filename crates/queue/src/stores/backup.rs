@@ -103,8 +103,12 @@ impl Backup {
         Ok(config_of(&self.jetstream, RESTORING).await?.is_some())
     }
 
-    /// The name of a stream with mail, or with records that a restore must not replace.
-    pub async fn stream_with_data(&self) -> Result<Option<String>, SetupError> {
+    /// The name of a stream with mail, or with records that a restore must not replace. Those in the directory whose keys
+    /// begin with one of `replaceable` do not count.
+    pub async fn stream_with_data(
+        &self,
+        replaceable: &[String],
+    ) -> Result<Option<String>, SetupError> {
         let is_restoring = self.is_restoring().await?;
         let mut streams = self.jetstream.streams();
         while let Some(stream) = streams.next().await {
@@ -112,11 +116,35 @@ impl Backup {
             let name = stream.config.name;
             let is_precious =
                 STREAMS.iter().any(|row| *row == (name.as_str(), Treatment::Precious));
-            if stream.state.messages > 0 && (is_lane(&name) || is_precious && !is_restoring) {
+            if stream.state.messages == 0 {
+                continue;
+            }
+            if is_lane(&name)
+                || is_precious && !is_restoring && self.has_other_than(replaceable, &name).await?
+            {
                 return Ok(Some(name));
             }
         }
         Ok(None)
+    }
+
+    async fn has_other_than(
+        &self,
+        replaceable: &[String],
+        stream: &str,
+    ) -> Result<bool, SetupError> {
+        let is_replaceable = |record: &CopiedRecord| {
+            let key = record.subject.strip_prefix("$KV.directory.");
+            key.is_some_and(|key| replaceable.iter().any(|prefix| key.starts_with(prefix)))
+        };
+        let mut position = 0;
+        loop {
+            let page =
+                self.read(stream, &mut position).await.map_err(|error| failed(stream, error))?;
+            if page.is_empty() || !page.iter().all(is_replaceable) {
+                return Ok(!page.is_empty());
+            }
+        }
     }
 
     /// Begins a restore with empty streams. It creates no lane: the first service decides how many there are.

@@ -10,11 +10,15 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use api::internal::backup_entry::Entry;
-use api::internal::{BackupFile, BackupHeader, BackupRecord, BackupRows};
+use api::internal::{
+    AcmeAccount, BackupFile, BackupHeader, BackupRecord, BackupRows, BackupStatus,
+    IssuedCertificate, NoticeLedger,
+};
 use clap::{Args, ValueEnum};
 use cli::print::{local_time, plural, print, refused};
 use message_log::{LogError, Rows};
 use queue::{CopiedRecord, Queue};
+use records::Kind as _;
 
 use super::archive::Reader;
 use super::{connect, secret_name};
@@ -191,7 +195,14 @@ async fn open_log(
 async fn open_streams(queue: &Queue) -> anyhow::Result<queue::Backup> {
     let streams = queue.backup();
     let shutdown = runtime::Shutdown::default();
-    if let Some(stream) = deps::with_retries(&shutdown, || streams.stream_with_data()).await? {
+    // An installation that nobody has used may have written these.
+    let own = [
+        AcmeAccount::prefix(),
+        BackupStatus::prefix(),
+        IssuedCertificate::prefix(),
+        NoticeLedger::prefix(),
+    ];
+    if let Some(stream) = deps::with_retries(&shutdown, || streams.stream_with_data(&own)).await? {
         return Err(refused(format!(
             "this installation has data in NATS (stream {stream}), and nothing was changed. Use an empty nats-server, \
              or keep this one with --only log"
