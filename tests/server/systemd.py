@@ -119,7 +119,8 @@ def admin_keys_work_only_on_the_server(world, machine):
 
 def a_tracking_host_gets_a_certificate(world, machine, key):
     """Returns a tracked link."""
-    world.publish(machine.run("sudo postrider tracking host shop.example links").stdout + f"\nCNAME stranger.example {HOST}")
+    machine.run("sudo postrider tracking host shop.example links")
+    world.publish(f"CNAME links.shop.example {HOST}\nCNAME stranger.example {HOST}")
     assert world.curl("https://stranger.example/t/check", check=False).returncode != 0
     world.wait_for_certificate("links.shop.example")
     assert world.curl(f"-o /dev/null -w %{{http_code}} https://links.shop.example/v1/domains -H 'Authorization: Bearer {key}'").stdout == "404"

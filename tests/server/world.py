@@ -125,7 +125,7 @@ class World:
 
     def publish(self, printed):
         """Adds the DNS records in the tables that a command has printed. An A record gets its reverse name, too."""
-        for kind, name, value in re.findall(r"^\s*(A|TXT|MX|CNAME) +(\S+) +(.+?) *$", printed, re.M):
+        for kind, name, value in re.findall(r"^\s*(A|TXT|MX|CNAME) +(\S+\.\S+) +(.+?) *$", printed, re.M):
             self.records.append({
                 "A": f"host-record={name},{value}",
                 "TXT": f'txt-record={name},"{value}"',
