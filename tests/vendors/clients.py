@@ -152,11 +152,12 @@ def anymail_reports_bounces(url, credentials):
         ("resend", "resend", resend_views.ResendTrackingWebhookView, "signing_secret", "secret"),
         ("mailgun", "mailgun", mailgun.MailgunTrackingWebhookView, "webhook_signing_key", "secret"),
         ("sendgrid", "sendgrid", sendgrid_views.SendGridTrackingWebhookView, "tracking_webhook_verification_key", "public_key"),
-        ("ses", "amazon_ses", amazon_ses.AmazonSESTrackingWebhookView, "basic_auth", None),
+        ("ses", "amazon_ses", amazon_ses.AmazonSESTrackingWebhookView, "webhook_secret", None),
     ]:
         endpoint = f"http://user:password@127.0.0.1:{server.server_port}/{name}"
         added = trial.call("POST /v1/webhooks", {"name": name, "settings": {"url": endpoint, "format": name}})
-        views[name] = view.as_view(**{setting: (added["webhook"] | added).get(field, "user:password")})
+        # Django passes only arguments that the class has an attribute for.
+        views[name] = type(name, (view,), {setting: None}).as_view(**{setting: (added["webhook"] | added).get(field, "user:password")})
         recipient = f"bounce+{name}@gmail.example"
         message = AnymailMessage("Bounce", "Hi", "you@shop.example", [recipient], tags=["welcome"], metadata={"order": "17"},
                                  connection=anymail(vendor, url, credentials))
