@@ -18,6 +18,7 @@ use clap::Args;
 use cli::Output;
 use cli::print::{Cell, Column, Page, Table, print};
 use model::{Domain, Problem, Severity};
+use records::problems::kinds::Kind;
 use serde_json::json;
 
 use crate::config::Config;
@@ -68,6 +69,11 @@ impl Finding {
     fn new(about: &str, grade: Grade, found: impl ToString, remedy: &str) -> Self {
         let (about, remedy) = (about.to_owned(), remedy.to_owned());
         Self { about, grade, found: found.to_string(), remedy, problem: None }
+    }
+
+    /// Takes the place of the list's problem of this `kind`, because it has the error.
+    fn instead_of(self, kind: &Kind) -> Self {
+        Self { problem: Some(kind.about("", "").id()), ..self }
     }
 
     fn of(problem: Problem) -> Self {

@@ -1,7 +1,5 @@
 //! With `dane = "auto"`, a resolver that cannot do DNSSEC stops only the mail for domains that ask for protection.
 
-use tests::{PATIENCE, eventually};
-
 use super::dns::Attack;
 use super::servers::Authority;
 use super::world::{World, policy, requiring_tls};
@@ -53,11 +51,6 @@ async fn faulty_resolvers_stop_only_dane_mail() -> anyhow::Result<()> {
         assert!(found.contains(&fault), "{found}");
         world.cluster.logged(&world.worker(), &fault).await?;
     }
-
-    eventually("the list of problems has it", PATIENCE, async || {
-        Ok(world.doctor().await?.contains("dnssec_fails").then_some(()))
-    })
-    .await?;
 
     // This message is at its site before the first probe has timed out.
     break_resolvers(&mut world, "* TLSA", Attack::Drop).await?;

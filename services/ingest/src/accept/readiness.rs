@@ -211,7 +211,8 @@ pub(crate) async fn watch(
 /// Checks the nats-servers once, and recreates missing streams.
 async fn check_queue(queue: &Queue, readiness: &Readiness, reporter: &Reporter) {
     if !queue.is_connected() {
-        reporter.problems.set_if_known(None);
+        // What a server last said of its storage would now name a wrong cause.
+        reporter.problems.set([]);
         return readiness.disconnected();
     }
     let (checked, missing) = join(queue.check(), queue.missing()).await;

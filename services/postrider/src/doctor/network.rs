@@ -8,6 +8,7 @@ use cli::print::plural;
 use delivery::config::DaneMode;
 use delivery::{Obstacle, Probe};
 use model::{Clock, Domain, SystemClock};
+use records::problems::kinds::DNSSEC_FAILS;
 use routing::{Answer, Records, Route};
 
 use super::{CHECK_TIMEOUT, Finding, Grade};
@@ -72,7 +73,7 @@ async fn dnssec(probe: &Probe, mode: DaneMode) -> Finding {
             grade,
             format!("does not validate: {error}; so {consequence}"),
             "Set delivery.dns_servers to resolvers that support DNSSEC by UDP and TCP, such as unbound, and check this machine's clock. Or set delivery.tls.dane to off.",
-        ),
+        ).instead_of(&DNSSEC_FAILS),
     }
 }
 

@@ -131,9 +131,7 @@ pub(super) async fn redis(config: &Config) -> Vec<Finding> {
     let persistence = match persistence(&config.redis.url).await {
         Ok(persistence) => persistence,
         Err(error) => {
-            // It has the error, which the list lacks.
-            let problem = Some(kinds::REDIS_DOWN.about("", "").id());
-            return vec![Finding { problem, ..redis_failed(&config.redis.url, &error) }];
+            return vec![redis_failed(&config.redis.url, &error).instead_of(&kinds::REDIS_DOWN)];
         }
     };
     let wrong_kind = match deps::history(config).await {
