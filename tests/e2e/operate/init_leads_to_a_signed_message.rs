@@ -146,9 +146,10 @@ async fn bounces_come_back(machine: &Machine) -> anyhow::Result<()> {
 
 async fn a_backup_restores_on_an_empty_machine(machine: &mut Machine) -> anyhow::Result<()> {
     machine.run("postrider suspend --domain yahoo.example --for 1h --reason backup").await?;
-    machine
-        .run("postrider send --from you@shop.example --to waits@yahoo.example --text Hello")
-        .await?;
+    let send =
+        "postrider send --from you@shop.example --to waits@yahoo.example --text Hello -o json";
+    let sent = machine.attempt(send).await?.json()?;
+    let waiting = sent["message_id"].as_str().context("no message id")?;
     machine.until("postrider log", "waits@").await?;
     machine.run("postrider backup postrider.backup").await?;
     assert_eq!(machine.file("postrider.backup").metadata()?.permissions().mode() & 0o777, 0o600);
@@ -179,6 +180,7 @@ async fn a_backup_restores_on_an_empty_machine(machine: &mut Machine) -> anyhow:
     machine.until("postrider log --status delivered", "bob@").await?;
     machine.until("postrider log --status bounced", "latebounce@").await?;
     machine.until("postrider log --status unknown", "waits@").await?;
+    machine.until(&format!("postrider why {waiting}"), "may have been sent").await?;
     let suppressed = machine.run("postrider suppression list").await?;
     ensure!(suppressed.contains("ann@") && !suppressed.contains("waits@"), "{suppressed}");
     ensure!(!machine.read("ledger")?.contains("waits@"), "waiting mail was sent");

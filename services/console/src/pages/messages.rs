@@ -17,7 +17,7 @@ use crate::view::{
 use crate::visit::Visit;
 use crate::{problem, query};
 
-const STATUSES: [&str; 12] = [
+const STATUSES: [&str; 13] = [
     "accepted",
     "waiting",
     "delivered",
@@ -30,6 +30,7 @@ const STATUSES: [&str; 12] = [
     "expired",
     "cancelled",
     "quarantined",
+    "unknown",
 ];
 
 #[derive(Template)]
