@@ -10,10 +10,12 @@ import os
 import re
 import shutil
 import socket
+import sqlite3
 import subprocess
 import time
 import urllib.error
 import urllib.request
+import uuid
 from pathlib import Path
 
 import trial
@@ -74,15 +76,24 @@ def address(number):
     return f"{kind}+{number}@gmail.example"
 
 
+def add_members(newsletter_id):
+    """Writes to Ghost's database, because its API is slow for so many."""
+    with sqlite3.connect(CONTENT / "data/ghost.db", timeout=60) as database:
+        for number in range(MEMBERS):
+            member = f"{number:024x}"
+            database.execute("INSERT INTO members (id, uuid, transient_id, email, name, created_at) VALUES (?, ?, ?, ?, ?, datetime())",
+                             (member, str(uuid.uuid4()), str(uuid.uuid4()), address(number), f"Änn <{number}>"))
+            database.execute("INSERT INTO members_newsletters VALUES (?, ?, ?)", (member, member, newsletter_id))
+
+
 def publish():
     admin("POST /authentication/setup/", {"setup": [OWNER]})
     admin("POST /session/", {"username": OWNER["email"], "password": OWNER["password"]})
-    for number in range(MEMBERS):
-        admin("POST /members/", {"members": [{"email": address(number), "name": f"Änn <{number}>"}]})
-    newsletter = admin("GET /newsletters/")["newsletters"][0]["slug"]
+    newsletter = admin("GET /newsletters/")["newsletters"][0]
+    add_members(newsletter["id"])
     post = admin("POST /posts/?source=html", {"posts": [{"title": "Grüße", "html": "<p>The news.</p>"}]})["posts"][0]
     change = {"posts": [{"status": "published", "updated_at": post["updated_at"]}]}
-    return admin(f"PUT /posts/{post['id']}/?newsletter={newsletter}", change)["posts"][0]["email"]["id"]
+    return admin(f"PUT /posts/{post['id']}/?newsletter={newsletter['slug']}", change)["posts"][0]["email"]["id"]
 
 
 def check(email_id, proxy):
@@ -95,8 +106,7 @@ def check(email_id, proxy):
     trial.eventually("the deliveries", lambda: len(trial.ledger()) >= MEMBERS, 600)
     dead = [entry for entry in trial.ledger() if entry["outcome"] == "rejected"]
     copies = trial.copies("Grüße", MEMBERS - len(dead))
-    uuids = {member["email"]: member["uuid"] for page in range(MEMBERS // 100 + 1)
-             for member in admin(f"GET /members/?limit=100&page={page + 1}")["members"]}
+    uuids = dict(sqlite3.connect(CONTENT / "data/ghost.db", timeout=60).execute("SELECT email, uuid FROM members"))
     for recipient, mail in copies.items():
         link = re.fullmatch(r"<(http[^>]*)>", mail["List-Unsubscribe"].strip())
         assert mail["To"] == recipient and link and f"uuid={uuids[recipient]}" in link[1], mail["List-Unsubscribe"]

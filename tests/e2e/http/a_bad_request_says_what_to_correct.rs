@@ -27,7 +27,7 @@ const CASES: [(&str, &str, u16, &str); 14] = [
     ("POST /v1/domains/a.example/verify", r#"{"name": "b.example"}"#, 400, r#"request: "name" is given twice"#),
     ("POST /v1/tenants", r#"{"name": "globex"}"#, 403, "this needs an admin key"),
     ("GET /v1/messages", "", 405, "this path does not support the method; use POST"),
-    ("POST /emails", "", 404, "there is no such route; send mail with POST /v1/messages"),
+    ("POST /messages", "", 404, "there is no such route; send mail with POST /v1/messages"),
 ];
 
 #[tokio::test]
