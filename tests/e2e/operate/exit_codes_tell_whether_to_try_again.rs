@@ -39,7 +39,7 @@ async fn exit_codes_tell_whether_to_try_again() -> anyhow::Result<()> {
         (vec![&load[..], &["--streams", "0"]], 2),
         (vec![&["send"][..], &to, &nobody], 75),
         (vec![&["send"][..], &to, &elsewhere], 2),
-        (vec![&["send"][..], &to, &["--tag", "no-value"]], 2),
+        (vec![&["send"][..], &to, &["--header", "no-value"]], 2),
         (vec![&["send"][..], &to, &["--attach", "/nowhere"]], 2),
         (vec![&verify[..]], 0),
         (vec![&verify[..], &["--ledger", "/nowhere"]], 2),
