@@ -20,7 +20,7 @@ const INGEST: Arrows = &[
     ("content",     ""),
     ("certificate", "config metrics"),
     ("accept",      "config problems metrics content"),
-    ("grpc",        "config accept"),
+    ("grpc",        "config content accept"),
     ("http",        "content accept grpc"),
     ("audit",       "grpc"),
     ("site",        "grpc"),

@@ -1,5 +1,7 @@
 //! Finds mail, and its events.
 
+pub(crate) mod events;
+
 use std::collections::{BTreeSet, HashMap};
 
 use jiff::Timestamp;

@@ -198,10 +198,8 @@ async fn assemble(
         traces,
         ..
     } = deps;
-    let bodies = queue.bodies().await.context("open the store of bodies")?;
-    tasks.keep("record the ends of jobs with shared bodies", bodies.clone().keep_recording_ends());
-    tasks.keep("remove expired bodies", bodies.clone().keep_removing_expired());
-    let judge = Arc::new(judge(config)?);
+    let bodies = shared_bodies(&queue, tasks).await?;
+    let (judge, duplicates) = (Arc::new(judge(config)?), Duplicates::default());
     let settler = Arc::new(Settler {
         publisher: queue.publisher(),
         bodies: bodies.clone(),
@@ -217,12 +215,9 @@ async fn assemble(
         troubles: Troubles::default(),
         shutdown: tasks.shutdown().clone(),
     });
-    let directory = queue_state.directory;
-    let copier =
-        Copier { token_keys: return_path_keys.clone(), link_keys, directory: directory.clone() };
-    let signatures = Signatures::new(directory, sealer, tasks.clone());
+    let (directory, token_keys) = (queue_state.directory, return_path_keys.clone());
+    let signatures = Signatures::new(directory.clone(), sealer, tasks.clone());
     signatures.check_secret();
-    let duplicates = Duplicates::default();
     metrics::observe(&metrics, &throttle, &duplicates);
     let sender = Arc::new(Sender {
         hosts: connector.hosts,
@@ -233,7 +228,7 @@ async fn assemble(
         screen: screen.clone(),
         body_cache: BodyCache::new(bodies),
         bodies: Bodies::new(config.window_bytes.0),
-        copier,
+        copier: Copier { token_keys, link_keys, directory },
         hook,
         send_locks: SendLocks::new(history.clone(), queue.ack_wait()),
         poison: PoisonGuard::new(history.clone()),
@@ -263,6 +258,14 @@ async fn assemble(
         connections: queue.connections(),
         redis_is_down: AtomicBool::default(),
     }))
+}
+
+/// Opens the store of shared bodies, and removes those that no job needs.
+async fn shared_bodies(queue: &queue::Queue, tasks: &Tasks) -> anyhow::Result<queue::SharedBodies> {
+    let bodies = queue.bodies().await.context("open the store of bodies")?;
+    tasks.keep("record the ends of jobs with shared bodies", bodies.clone().keep_recording_ends());
+    tasks.keep("remove expired bodies", bodies.clone().keep_removing_expired());
+    Ok(bodies)
 }
 
 /// Follows the sources and pools, and watches whether they work.

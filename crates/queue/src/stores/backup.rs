@@ -114,8 +114,7 @@ impl Backup {
         while let Some(stream) = streams.next().await {
             let stream = stream.map_err(|error| failed("the list of streams", error))?;
             let name = stream.config.name;
-            let is_precious =
-                STREAMS.iter().any(|row| *row == (name.as_str(), Treatment::Precious));
+            let is_precious = STREAMS.contains(&(name.as_str(), Treatment::Precious));
             if stream.state.messages == 0 {
                 continue;
             }

@@ -11,10 +11,10 @@ const FOLDERS: [&str; 7] = ["crates", "deploy", "docs", "helm", "proto", "servic
 const EXTENSIONS: [&str; 8] = ["html", "md", "proto", "rs", "toml", "tpl", "txt", "yaml"];
 /// Tests may name wrong commands.
 const SKIPPED: [&str; 3] = ["tests", "tests.rs", "mentions.rs"];
-/// After these, "postrider" is a user, a Helm release, an image or a connection.
+/// After these, "postrider" is a user, a Helm release, an image, a folder or a connection.
 #[rustfmt::skip]
-const NO_COMMAND: [&str; 12] = [
-    "install ", "upgrade ", "helm test ", "-u ", "-o ", "--owner ", "--username ", "exec ", "another ", ".com/", "helm/", "settings, \"",
+const NO_COMMAND: [&str; 14] = [
+    "install ", "template ", "upgrade ", "helm test ", "-u ", "-o ", "--owner ", "--username ", "exec ", "another ", ".com/", "helm/", "/etc/", "settings, \"",
 ];
 
 /// The arguments of each command in `text`.
