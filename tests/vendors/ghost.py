@@ -57,6 +57,7 @@ def start(mailgun_url):
         "database__client": "sqlite3", "database__connection__filename": CONTENT / "data/ghost.db",
         "security__staffDeviceVerification": "false", "privacy__useGravatar": "false", "updateCheck__enabled": "false",
         "mail__transport": "stub", "mail__from": "news@shop.example",
+        "bulkEmail__batchSize": 500,  # Ghost cannot write larger batches to SQLite.
         "bulkEmail__mailgun__baseUrl": mailgun_url, "bulkEmail__mailgun__apiKey": trial.KEY, "bulkEmail__mailgun__domain": "shop.example",
     }
     environment = os.environ | {name: str(value) for name, value in settings.items()}
