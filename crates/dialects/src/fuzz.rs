@@ -21,7 +21,7 @@ pub fn fuzz_forms(input: &[u8]) {
     };
     let read = form.entries(&Bytes::copy_from_slice(input)).flatten();
     assert!(read.map(|entry| entry.value.len()).sum::<usize>() <= input.len());
-    if memchr::memmem::find(input, b"\r\n--b").is_none() {
+    if memchr::memmem::find(input, b"\r\n--b").is_none() && !input.starts_with(b"--b") {
         let start = b"--b\r\nContent-Disposition: form-data; name=a\r\n\r\n";
         let body = [&start[..], input, b"\r\n--b--"].concat().into();
         let values = Vec::from_iter(form.entries(&body).map(|entry| entry.map(|it| it.value)));
