@@ -103,10 +103,11 @@ async fn each_sends_once(acme: &Vendor) -> anyhow::Result<String> {
     acme.http.call("POST /v1/messages", &mail).await?;
     mail["tags"] = json!([{ "name": "email-id", "value": "1" }]);
     let mut answers = BTreeSet::new();
-    for _ in 0..2 {
+    // Ghost can render a batch again before it repeats it.
+    for form in [MAILGUN_FORM.to_owned(), MAILGUN_FORM.replace("Thanks", "Again")] {
         let resend = acme.http.request("POST /emails")?.header("idempotency-key", "order 1");
         let resend = HttpAnswer::to(resend.body(mail.to_string())).await?.json;
-        let ghost = HttpAnswer::to(acme.mailgun(&acme.key, MAILGUN_FORM.into())).await?.json;
+        let ghost = HttpAnswer::to(acme.mailgun(&acme.key, form)).await?.json;
         answers.insert((text(&resend["id"])?, text(&ghost["id"])?));
     }
     assert_eq!(answers.len(), 1, "{answers:?}");

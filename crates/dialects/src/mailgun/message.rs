@@ -182,5 +182,5 @@ fn ghost_key(request: &SubmitRequest, parts: &MessageParts) -> Option<String> {
     let mut recipients = Vec::from_iter(&parts.to);
     recipients.sort_unstable();
     let all = [request.tags.get(GHOST_NEWSLETTER)?, &parts.from].into_iter().chain(recipients);
-    Some(idempotency_key("ghost", all.map(String::as_bytes)))
+    Some(idempotency_key(super::GHOST_BATCH, all.map(String::as_bytes)))
 }

@@ -116,6 +116,9 @@ fn starts_with(text: &[u8], start: &[u8]) -> bool {
 /// SHA-256 of the request, with a digest in place of a raw message. The tags are sorted, because
 /// protobuf encodes maps in any order.
 fn fingerprint(request: &SubmitRequest) -> [u8; 32] {
+    if request.idempotency_key.starts_with(dialects::mailgun::GHOST_BATCH) {
+        return Sha256::digest(request.idempotency_key.as_bytes()).into();
+    }
     let mut untagged = request.clone();
     if let Some(Content::Raw(content)) = &request.content {
         untagged.content =
