@@ -184,7 +184,7 @@ def main():
         proxied = {"POSTRIDER_SERVER": f"http://127.0.0.1:{proxy.server_port}", "DIRECT": f"http://{SERVER}", "WEBHOOKS": webhooks()}
         proxied |= dict.fromkeys(["http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"], f"http://a:b%40@127.0.0.1:{proxy.server_port}")
         subprocess.run(scenario, cwd=project, check=True, timeout=PATIENCE, env=os.environ | proxied)
-        expected.update(f"{language}-{name}@gmail.example" for name in [*range(MESSAGES), "partial", "batch0", "batch1"])
+        expected.update(f"{language}-{name}@gmail.example" for name in [*range(MESSAGES), "partial", "personal", "batch0", "batch1"])
         print(f"{language}: the scenario passed", flush=True)
 
     assert Proxy.tunnels == [("postrider.invalid:443", "Basic YTpiQA==")] * 2, f"Python and Go use the proxy: {Proxy.tunnels}"
