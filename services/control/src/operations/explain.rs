@@ -112,7 +112,7 @@ impl Case<'_> {
             since: last.occurred_at,
             expected_at: None,
         };
-        if last.kind.is_terminal() {
+        if last.kind.is_terminal() || self.status.state() == JobState::Unknown {
             return wait(Cause::Ended, &format!("Nothing: {}.", self.end()), "");
         }
         // A suspension does not stop an attempt in progress.
