@@ -252,7 +252,7 @@ async fn init_does_not_trust_what_it_finds() -> anyhow::Result<()> {
     };
     assert_eq!(mode("victim")?, 0o755);
 
-    let printed = machine.attempt(&prepare("rm -r etc data && umask 077")).await?;
+    let printed = machine.attempt(&prepare("rm -r etc data units && umask 077")).await?;
     ensure!(printed.code == Some(0) && !printed.err.contains(" read "), "{printed:?}");
     assert_eq!((mode("etc")?, mode("data")?), (0o755, 0o755));
     Ok(())
