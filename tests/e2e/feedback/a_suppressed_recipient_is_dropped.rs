@@ -80,7 +80,7 @@ async fn a_suppressed_recipient_is_sent_by_a_repeated_call() -> anyhow::Result<(
     }
     let message = &answers[0].message_id;
     reaches(&api, message, JobState::Suppressed).await?;
-    assert_eq!(broker::messages(cluster.nats_url()?, &["OBJ_"]).await?, 0);
+    assert_eq!(broker::messages(cluster.nats_url()?, &["BODIES"]).await?, 0);
 
     suppression(&cluster, &["remove", ANN]).await?;
     assert_eq!(api.submit(request).await?.recipients[0].error, None);
