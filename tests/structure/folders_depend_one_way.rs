@@ -23,11 +23,11 @@ const INGEST: Arrows = &[
     ("grpc",        "config content accept"),
     ("http",        "content accept grpc"),
     ("audit",       "grpc"),
-    ("site",        "grpc"),
+    ("public_port", "grpc"),
     ("smtp",        "config content certificate accept"),
     ("bounce_mail", "content accept"),
     ("own_mail",    "accept"),
-    ("service",     "config metrics certificate accept grpc http audit site smtp bounce_mail own_mail"),
+    ("service",     "config metrics certificate accept grpc http audit public_port smtp bounce_mail own_mail"),
 ];
 
 #[rustfmt::skip]

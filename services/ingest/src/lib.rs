@@ -12,7 +12,7 @@
 //! The other modules:
 //!
 //! - `certificate`: the TLS certificates of all listeners, from files or by ACME.
-//! - `site`: the public port, which also serves the console and links.
+//! - `public_port`: the public port, which also serves the console and links.
 //! - `problems`: the problems of NATS and Redis, for the list of problems.
 //! - `audit`: records who has changed or exported what.
 //! - `bounce_mail`: notifies SMTP senders of messages that failed later.
@@ -32,13 +32,13 @@ mod http;
 pub mod metrics;
 mod own_mail;
 mod problems;
+mod public_port;
 mod service;
-mod site;
 mod smtp;
 
 pub use certificate::check_certificate;
 pub use http::openapi;
 pub use own_mail::OwnSender;
 pub use problems::storage_problem;
+pub use public_port::Neighbours;
 pub use service::{Deps, Ingest};
-pub use site::Neighbours;

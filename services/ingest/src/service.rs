@@ -33,7 +33,7 @@ use crate::grpc::connections::{self, Port};
 use crate::grpc::encryption::Encryption;
 use crate::http::{self, Signatures};
 use crate::own_mail::{self, OwnSender};
-use crate::site::Neighbours;
+use crate::public_port::Neighbours;
 use crate::smtp::SmtpListeners;
 
 /// How long shutdown waits for pending writes to Redis.

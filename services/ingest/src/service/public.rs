@@ -12,7 +12,7 @@ use crate::certificate::{CHALLENGE_PROTOCOL, Certificate, acme};
 use crate::config::Https;
 use crate::grpc::connections::Port;
 use crate::grpc::encryption::Encryption;
-use crate::site::{self, Layout, Neighbours};
+use crate::public_port::{self, Layout, Neighbours};
 
 /// The public port, bound and not yet served.
 pub(super) struct Public {
@@ -59,7 +59,7 @@ impl Public {
             acme::start(needs, &deps.records, tasks).await;
         }
         tracing::info!(address = %listener.local_addr()?, "https listening");
-        let routes = site::router(layout, api, neighbours);
+        let routes = public_port::router(layout, api, neighbours);
         Ok(Port { listener, encryption: Encryption::Required(tls), routes })
     }
 }

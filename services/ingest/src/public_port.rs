@@ -46,7 +46,7 @@ enum Addressee {
     Nobody,
 }
 
-struct Site {
+struct PublicPort {
     layout: Layout,
     api: Router,
     neighbours: Neighbours,
@@ -93,18 +93,18 @@ impl Layout {
 
 /// The routes of the public port.
 pub(crate) fn router(layout: Layout, api: Router, neighbours: Neighbours) -> Router {
-    Router::new().fallback(serve).with_state(Arc::new(Site { layout, api, neighbours }))
+    Router::new().fallback(serve).with_state(Arc::new(PublicPort { layout, api, neighbours }))
 }
 
-async fn serve(State(site): State<Arc<Site>>, request: Request) -> Response {
-    let addressee = site.layout.addressee(&request);
+async fn serve(State(port): State<Arc<PublicPort>>, request: Request) -> Response {
+    let addressee = port.layout.addressee(&request);
     let pages = match addressee {
         Addressee::Api => {
-            let answer = site.api.clone().call(request);
+            let answer = port.api.clone().call(request);
             return answer.await.into_response();
         }
-        Addressee::Console => site.neighbours.console.as_ref(),
-        Addressee::Links => site.neighbours.links.as_ref(),
+        Addressee::Console => port.neighbours.console.as_ref(),
+        Addressee::Links => port.neighbours.links.as_ref(),
         Addressee::Nobody => None,
     };
     let peer = request.extensions().get::<Arc<Peer>>().cloned();
