@@ -8,7 +8,7 @@
 mod answer;
 mod dialect;
 mod openapi;
-mod problem;
+mod problem_details;
 mod request;
 mod routes;
 mod signatures;
@@ -24,7 +24,7 @@ use dialects::Dialect;
 use tonic::codegen::Service as _;
 
 pub use self::openapi::openapi;
-use self::problem::Problem;
+use self::problem_details::ProblemDetails;
 pub(crate) use self::signatures::Signatures;
 use crate::grpc::connections::Peer;
 
@@ -53,7 +53,8 @@ async fn serve(
         _ => match request::to_grpc(request) {
             Ok((endpoint, request)) => {
                 let answer = answer::to_json(endpoint, call(grpc, request).await).await;
-                return answer.unwrap_or_else(|status| Problem::from(status).into_response());
+                return answer
+                    .unwrap_or_else(|status| ProblemDetails::from(status).into_response());
             }
             Err(problem) => problem.into_response(),
         },

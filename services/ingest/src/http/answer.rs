@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use super::JSON;
-use super::problem::Problem;
+use super::problem_details::ProblemDetails;
 use super::routes::{Endpoint, Exchange};
 use crate::grpc::admission::FRAME_HEADER;
 
@@ -191,7 +191,7 @@ async fn lines(mut answers: Answers, kind: MessageDescriptor) -> Result<Body, St
         let (mut answers, kind) = open?;
         match answers.next_json(&kind).await {
             Ok(answer) => Some((answer?, Some((answers, kind)))),
-            Err(status) => Some((json!({ "error": Problem::from(status).json() }), None)),
+            Err(status) => Some((json!({ "error": ProblemDetails::from(status).json() }), None)),
         }
     });
     let lines = stream::iter([first]).chain(others);
@@ -210,7 +210,7 @@ fn events(answers: Answers, kind: MessageDescriptor) -> impl Stream<Item = Resul
                 format!("{}data: {answer}\n\n", id.unwrap_or_default())
             }
             Ok(Err(status)) => {
-                let problem = Problem::from(status).json();
+                let problem = ProblemDetails::from(status).json();
                 return Some((format!("event: error\ndata: {problem}\n\n"), None));
             }
         };

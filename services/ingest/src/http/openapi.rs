@@ -6,7 +6,7 @@ use api::json::input_fields;
 use serde_json::{Value, json};
 
 use self::schemas::{Schemas, comment, reference};
-use super::problem::{self, Problem};
+use super::problem_details::{self, ProblemDetails};
 use super::routes::{ENDPOINTS, Endpoint, Exchange};
 use super::{JSON, answer};
 
@@ -24,7 +24,7 @@ pub fn openapi() -> String {
         paths[endpoint.path][method] = operation(endpoint, &mut schemas);
     }
     let mut schemas = schemas.finish();
-    schemas["ProblemDetails"] = Problem::schema();
+    schemas["ProblemDetails"] = ProblemDetails::schema();
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {
@@ -44,7 +44,7 @@ pub fn openapi() -> String {
                     "description": "Seconds until a retry can succeed, if that is known.",
                     "schema": { "type": "integer" },
                 } },
-                "content": { (problem::CONTENT_TYPE): { "schema": reference("ProblemDetails") } },
+                "content": { (problem_details::CONTENT_TYPE): { "schema": reference("ProblemDetails") } },
             } },
         },
     });

@@ -16,7 +16,7 @@ use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value as Field};
 use serde_json::{Map, Value};
 use tonic::Status;
 
-use super::problem::Problem;
+use super::problem_details::ProblemDetails;
 use super::routes::{self, Endpoint, Exchange};
 use crate::accept::idempotency::KEY_LIMIT;
 use crate::content::raw::without_bom;
@@ -42,11 +42,11 @@ struct Head {
 }
 
 /// Finds the endpoint of `request`, and builds its call. The body is not read: admission does that.
-pub(super) fn to_grpc(request: Request) -> Result<(&'static Endpoint, Request), Problem> {
+pub(super) fn to_grpc(request: Request) -> Result<(&'static Endpoint, Request), ProblemDetails> {
     let (mut parts, body) = request.into_parts();
     let endpoint = routes::find(&parts.method, parts.uri.path())?;
     if text(&parts.headers, "content-encoding").is_some_and(|name| name != "identity") {
-        return Err(Problem::compressed());
+        return Err(ProblemDetails::compressed());
     }
     let head = Head {
         endpoint,

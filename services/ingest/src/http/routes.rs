@@ -7,7 +7,7 @@ use axum::http::Method;
 use percent_encoding::percent_decode_str;
 use prost_reflect::MethodDescriptor;
 
-use super::problem::Problem;
+use super::problem_details::ProblemDetails;
 
 /// The routes with their calls. A test ensures that none is left out.
 pub(super) static ENDPOINTS: LazyLock<Vec<Endpoint>> =
@@ -88,13 +88,13 @@ fn field_name(segment: &str) -> Option<&str> {
 }
 
 /// Finds the endpoint of a request.
-pub(super) fn find(method: &Method, path: &str) -> Result<&'static Endpoint, Problem> {
+pub(super) fn find(method: &Method, path: &str) -> Result<&'static Endpoint, ProblemDetails> {
     let at_path = || ENDPOINTS.iter().filter(|endpoint| endpoint.matches(path));
     at_path().find(|it| it.method == method).ok_or_else(|| {
         let allowed: Vec<&str> = at_path().map(|it| it.method.as_str()).collect();
         match allowed.is_empty() {
-            true => Problem::no_route(),
-            false => Problem::wrong_method(allowed.join(", ")),
+            true => ProblemDetails::no_route(),
+            false => ProblemDetails::wrong_method(allowed.join(", ")),
         }
     })
 }

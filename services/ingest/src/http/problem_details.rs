@@ -13,7 +13,7 @@ pub(super) const CONTENT_TYPE: &str = "application/problem+json";
 const PARTS: &str = "parts.";
 
 /// Why a request failed.
-pub(super) struct Problem {
+pub(super) struct ProblemDetails {
     status: StatusCode,
     reason: String,
     detail: String,
@@ -22,7 +22,7 @@ pub(super) struct Problem {
     header: Option<Box<(HeaderName, HeaderValue)>>,
 }
 
-impl Problem {
+impl ProblemDetails {
     fn new(status: StatusCode, reason: &str, detail: String) -> Self {
         Self { status, reason: reason.to_owned(), detail, errors: Vec::new(), header: None }
     }
@@ -92,7 +92,7 @@ impl Problem {
     }
 }
 
-impl From<Status> for Problem {
+impl From<Status> for ProblemDetails {
     fn from(status: Status) -> Self {
         let details = status.get_error_details();
         let reason = details.error_info().map_or("INTERNAL", |info| &info.reason);
@@ -116,7 +116,7 @@ impl From<Status> for Problem {
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ProblemDetails {
     fn into_response(self) -> Response {
         let body = format!("{}\n", self.json());
         let mut response =
