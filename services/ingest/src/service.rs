@@ -111,11 +111,6 @@ impl Ingest {
         self.listener.local_addr().context("read the listener's address")
     }
 
-    /// The addresses of the SMTP listeners, in the order of `ingest.smtp.listeners`.
-    pub fn smtp_addrs(&self) -> anyhow::Result<Vec<SocketAddr>> {
-        self.smtp.addresses().context("read a listener's address")
-    }
-
     /// Loads the keys and the other state that all calls share. `tasks` keep it up to date.
     pub async fn access(&self, tasks: &Tasks) -> Access {
         let Self { config, deps, .. } = self;

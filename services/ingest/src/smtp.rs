@@ -68,12 +68,6 @@ impl SmtpListeners {
         Ok(Self { bound, tls })
     }
 
-    /// The bound addresses, in the order of the configuration.
-    pub(crate) fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        let listeners = self.bound.iter();
-        listeners.map(|(listener, _)| listener.local_addr()).collect()
-    }
-
     /// Serves all listeners until shutdown. Each session is a task in `clients`.
     pub(crate) fn serve(
         self,
