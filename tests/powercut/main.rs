@@ -215,7 +215,7 @@ async fn accept_until_cut(
                 continue;
             }
             println!(
-                "{} are accepted, {batches} batches of deferred jobs and {bodies} parts of large bodies are stored",
+                "{} are accepted, {batches} batches of deferred jobs and {bodies} parts of shared bodies are stored",
                 accepted.len() - known
             );
             is_cut = true;

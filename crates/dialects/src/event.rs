@@ -25,7 +25,7 @@ pub fn fits(format: WebhookFormat, event: &Event) -> bool {
     has_kind(format, event.kind()) && Source::of(event).is_some()
 }
 
-/// What has happened, as finely as the vendors tell it apart.
+/// The kind of an event, as finely as the vendors tell kinds apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Accepted,

@@ -182,7 +182,7 @@ impl Rewriter {
         &self.base
     }
 
-    /// What its links say about their message.
+    /// The facts that its links carry about their message.
     pub fn mail(&self) -> &Mail {
         &self.mail
     }

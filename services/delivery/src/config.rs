@@ -48,7 +48,7 @@ pub struct RawConfig {
     pub dialable: Vec<String>,
     /// The most jobs that this worker has in progress, over all lanes: 100 to 100,000.
     pub window: usize,
-    /// The most memory for the jobs in progress, over all lanes: at least 8MiB. Bodies above 256 KiB are loaded right
+    /// The most memory for the jobs in progress, over all lanes: at least 8MiB. Shared bodies are loaded right
     /// before they are sent, and may use the same amount again.
     pub window_bytes: String,
     /// Delays before the second, third, ... attempt. The last delay repeats until the message expires. If a delay is

@@ -170,7 +170,7 @@ async fn compare(cluster: &Cluster, each: usize) -> anyhow::Result<()> {
         let agree = counts.iter().all(|count| (count - truth).abs() <= truth * TOLERANCE);
         ensure!(agree && !counted.estimated, "{domain}: {counts:?} for {truth}; {counted:?}");
     }
-    // What the dashboard shows as the transactional delay.
+    // The figure that the dashboard shows as the transactional delay.
     let labels: Vec<&str> = KINDS[0].1.split(',').collect();
     let age = cluster.metric("ingest", "postrider_queue_waiting_oldest_seconds", &labels);
     let age = Duration::from_secs_f64(age.await?.unwrap_or_default());

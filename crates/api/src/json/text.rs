@@ -24,7 +24,7 @@ pub fn count_values_except(mut text: &[u8], is_free: impl Fn(&[u8]) -> bool) -> 
     values
 }
 
-/// What follows the closing quote of a string.
+/// The text after the closing quote of a string.
 fn after_string(mut text: &[u8]) -> &[u8] {
     while let Some(at) = memchr::memchr2(b'"', b'\\', text) {
         if text[at] == b'"' {

@@ -23,7 +23,7 @@ pub struct JobDetails {
     pub accepted_at: Timestamp,
     /// When its first attempt is due, if it is scheduled. Only the event `accepted` has it.
     pub send_at: Option<Timestamp>,
-    /// What was submitted, if it is known.
+    /// The summary of the submitted message, if it is known.
     pub message: Option<MessageSummary>,
 }
 

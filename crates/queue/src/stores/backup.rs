@@ -20,7 +20,7 @@ const PAGE: PageSize = PageSize { messages: 1000, bytes: 4 << 20 };
 /// How many records are published before their acknowledgements are awaited.
 const IN_FLIGHT: usize = 64;
 
-/// What a backup does with a stream.
+/// The way in which a backup treats a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Treatment {
     /// It is copied. A restore refuses a queue that has something in it.

@@ -98,7 +98,7 @@ impl Traffic {
         }
     }
 
-    /// What happened in the last minute.
+    /// The counts of the last minute.
     pub(crate) fn last_minute(&self) -> Vec<(Key, Counts)> {
         let bucket = self.bucket();
         let all = self.minutes.iter();

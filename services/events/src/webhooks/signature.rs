@@ -17,7 +17,7 @@ const STANDARD_HEADERS: [&str; 3] = ["webhook-id", "webhook-timestamp", "webhook
 /// The same fields under the names that Resend uses.
 const SVIX_HEADERS: [&str; 3] = ["svix-id", "svix-timestamp", "svix-signature"];
 
-/// What an attempt sends.
+/// The message that an attempt sends.
 pub(super) struct Signed {
     pub(super) headers: Vec<(&'static str, String)>,
     pub(super) body: Bytes,

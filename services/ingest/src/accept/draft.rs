@@ -73,7 +73,7 @@ pub(crate) struct Draft {
     pub(crate) content: Bytes,
     /// The hash of `content`, once a job has needed it.
     body_hash: OnceLock<u128>,
-    /// What differs between the copies, if the request has personalizations.
+    /// The parts that differ between the copies, if the request has personalizations.
     pub(crate) personal: Option<Personal>,
     /// Whether each copy gets a To field with only its own recipient.
     pub(crate) individual_to: bool,

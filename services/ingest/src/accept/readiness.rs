@@ -211,7 +211,7 @@ pub(crate) async fn watch(
 /// Checks the nats-servers once, and recreates missing streams.
 async fn check_queue(queue: &Queue, readiness: &Readiness, reporter: &Reporter) {
     if !queue.is_connected() {
-        // What a server last said of its storage would now name a wrong cause.
+        // A server's last report of its storage would now name a wrong cause.
         reporter.problems.set([]);
         return readiness.disconnected();
     }

@@ -34,7 +34,7 @@ const MAX_FORMER_NAMES: usize = 1000;
 /// Host names, each with its tenant if it is a tracking host.
 type Names = BTreeMap<String, Option<Tenant>>;
 
-/// What the client of the authority needs.
+/// The dependencies of the authority's client.
 pub(crate) struct Deps {
     /// The URL of the authority's directory.
     pub(crate) authority: String,

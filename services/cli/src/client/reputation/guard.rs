@@ -78,7 +78,7 @@ pub(in crate::client) enum ActionArg {
     PauseBulk,
     /// Pause transactional mail too, until an administrator resumes it. For tenants that you do not trust.
     Pause,
-    /// Only record an event, and raise an alert.
+    /// Only record an event, and list a problem.
     Warn,
     /// Nothing.
     Off,

@@ -67,7 +67,7 @@ pub(super) fn forget_until(ledger: &mut NoticeLedger, time: i64) {
     ledger.unsent.take_if(|notice| notice.written_at <= time);
 }
 
-/// What the next notice can say about a problem.
+/// The news about a problem that the next notice can carry.
 struct News {
     change: Change,
     problem: Problem,

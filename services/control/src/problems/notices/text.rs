@@ -50,7 +50,7 @@ pub(super) fn slack(notice: &Notice) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// What a notice says has become of a problem.
+/// The change of a problem that a notice reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Began(Severity),
