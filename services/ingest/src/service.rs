@@ -33,7 +33,7 @@ use crate::grpc::connections::{self, Port};
 use crate::grpc::encryption::Encryption;
 use crate::http::{self, Signatures};
 use crate::own_mail::{self, OwnSender};
-use crate::site::Neighbours;
+use crate::public_port::Neighbours;
 use crate::smtp::SmtpListeners;
 
 /// How long shutdown waits for pending writes to Redis.
@@ -109,11 +109,6 @@ impl Ingest {
     /// The address of the API.
     pub fn local_addr(&self) -> anyhow::Result<SocketAddr> {
         self.listener.local_addr().context("read the listener's address")
-    }
-
-    /// The addresses of the SMTP listeners, in the order of `ingest.smtp.listeners`.
-    pub fn smtp_addrs(&self) -> anyhow::Result<Vec<SocketAddr>> {
-        self.smtp.addresses().context("read a listener's address")
     }
 
     /// Loads the keys and the other state that all calls share. `tasks` keep it up to date.
