@@ -89,6 +89,15 @@ async fn nothing_is_sent(acme: &Vendor) -> anyhow::Result<()> {
     let refused =
         HttpAnswer::to(acme.http.request("POST /emails/batch")?.body(batch.to_string())).await?;
     assert_eq!((refused.status, &refused.json["name"]), (422, &json!("validation_error")));
+    // Only Bob's value is invalid in a subject.
+    let values = json!({ TO: { "name": "Ann" }, "bob@gmail.example": { "name": "Bob\n" } });
+    let batch = format!(
+        "from={FROM}&to={TO},bob@gmail.example&subject=%25recipient.name%25&text=Never&recipient-variables={values}"
+    );
+    let refused = HttpAnswer::to(acme.mailgun(&acme.key, batch)).await?;
+    let message = text(&refused.json["message"])?;
+    assert!(message.contains("bob@") && message.ends_with("none was sent"), "{refused:?}");
+    assert_eq!(refused.status, 400);
     let test = format!("{MAILGUN_FORM}&o:testmode=yes");
     assert_eq!(HttpAnswer::to(acme.mailgun(&acme.key, test)).await?.status, 200);
     let refused =

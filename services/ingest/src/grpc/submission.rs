@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 
 use access::keys::{VerifiedKey, tenant_of};
 use access::memory::{MessagePermits, Permit};
-use access::refusal::Refusal;
-use access::refusal::violations::{Violations, status};
+use access::refusal::violations::{Violations, quoted, status};
+use access::refusal::{Reason, Refusal};
 use api::v1::submission_server::Submission;
 use api::v1::submit_result::Outcome;
 use api::v1::{
@@ -40,7 +40,7 @@ const ANSWER_BYTES_PER_RECIPIENT: usize = 48;
 const ANSWER_BYTES_PER_MESSAGE: usize = 1400;
 
 /// A request extension that makes a batch all or nothing, as other vendors' are: if a dry run refuses one of its
-/// messages, none is sent. A quota or a failure of the queue can still divide it.
+/// messages or personalizations, none is sent. A quota or a failure of the queue can still divide it.
 #[derive(Clone, Copy)]
 pub(crate) struct CheckFirst;
 
@@ -90,7 +90,8 @@ impl Submission for SubmissionService {
         let mut messages = request.into_inner().messages;
         messages.iter_mut().for_each(default_recipients);
         check_batch(&messages)?;
-        if checks_first && messages.len() > 1 {
+        let has_copies = messages.iter().any(|message| message.personalizations.len() > 1);
+        if checks_first && (messages.len() > 1 || has_copies) {
             try_out(&agent, &tenant, &messages).await?;
         }
         let mut order = KeyOrder::default();
@@ -209,12 +210,28 @@ async fn try_out(
 ) -> Result<(), Refusal> {
     for (number, message) in (1..).zip(messages) {
         let trial = SubmitRequest { dry_run: true, ..message.clone() };
-        if let Err(refused) = agent.accept(tenant, trial, Origin::Api, None).await {
+        let tried = agent.accept(tenant, trial, Origin::Api, None).await;
+        if let Err(refused) = tried.and_then(|answer| check_recipients(&answer)) {
+            agent.tally.refuse_early(&refused);
             let problem = format!("{refused}; this is message {number}, and none was sent");
             return Err(refused.reworded(problem));
         }
     }
     Ok(())
+}
+
+/// Refuses a message with an invalid recipient. A client that gets an error repeats its call, and the others would get
+/// their mail each time.
+fn check_recipients(answer: &SubmitResponse) -> Result<(), Refusal> {
+    let mut violations = Violations::default();
+    for one in &answer.recipients {
+        if let Some(error) = &one.error
+            && error.reason == Reason::InvalidField.name()
+        {
+            violations.add("recipients", format!("{} {}", quoted(&one.recipient), error.detail));
+        }
+    }
+    violations.finish(Some(()))
 }
 
 /// Accepts one message of a batch or stream, in its turn. A refusal does not end the call.
