@@ -51,12 +51,12 @@ pub(crate) fn refuse(error: &Error) -> Response<String> {
         ("API_KEY_MISSING", _) => (StatusCode::UNAUTHORIZED, "missing_api_key"),
         ("API_KEY_SCOPE", _) => (StatusCode::UNAUTHORIZED, "restricted_api_key"),
         ("FROM_DOMAIN_UNVERIFIED", _) => (StatusCode::FORBIDDEN, "validation_error"),
-        (_, 401 | 403) => (StatusCode::FORBIDDEN, "invalid_api_key"),
         (_, 400) => (StatusCode::UNPROCESSABLE_ENTITY, "validation_error"),
         (_, 404) => (error.status, "not_found"),
         (_, 409) => (error.status, "invalid_idempotent_request"),
         (_, 429) => (error.status, "rate_limit_exceeded"),
         (_, 500..) => (error.status, "application_error"),
+        // Also for a wrong key. The client for PHP takes "invalid_api_key" for a success.
         _ => (error.status, "validation_error"),
     };
     let message = error.message_with(FIELDS);

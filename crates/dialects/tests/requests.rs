@@ -181,6 +181,14 @@ fn a_field_that_would_change_the_mail_is_refused_by_name() {
 }
 
 #[test]
+fn a_wrong_key_has_a_name_that_all_clients_of_resend_know() {
+    let error = Error::new(StatusCode::UNAUTHORIZED, "API_KEY_INVALID", "the key is unknown");
+    let answer = Dialect::Resend.refuse(&head(RESEND, &[]).uri, &error);
+    assert_eq!(answer.status(), StatusCode::UNAUTHORIZED);
+    assert!(answer.body().contains(r#""name":"validation_error""#), "{answer:?}");
+}
+
+#[test]
 fn a_form_that_is_cut_off_sends_nothing() {
     let form = multipart(&[("to", "a@x.example"), ("\"o:testmode\"", "yes")]);
     for length in 1..form.len() - "\r\n".len() {
