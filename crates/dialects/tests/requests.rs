@@ -189,6 +189,18 @@ fn a_wrong_key_has_a_name_that_all_clients_of_resend_know() {
 }
 
 #[test]
+fn an_attached_file_loses_an_id_with_spaces() {
+    let mail = json!({ "personalizations": [{ "to": [{ "email": "a@x.example" }] }], "attachments": [
+        { "filename": "a.pdf", "name": "a", "disposition": "attachment", "content_id": "Annual Report" },
+        { "filename": "b.png", "content_id": "logo" },
+        { "filename": "c.png", "disposition": "inline", "content_id": "our logo" },
+    ] });
+    let messages = sent(SENDGRID, &[], mail);
+    let ids = parts(&messages[0]).attachments.iter().map(|file| file.content_id.as_str());
+    assert_eq!(Vec::from_iter(ids), ["", "logo", "our logo"]);
+}
+
+#[test]
 fn a_form_that_is_cut_off_sends_nothing() {
     let form = multipart(&[("to", "a@x.example"), ("\"o:testmode\"", "yes")]);
     for length in 1..form.len() - "\r\n".len() {

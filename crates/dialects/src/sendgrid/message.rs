@@ -138,13 +138,16 @@ fn add_content(parts: &mut MessageParts, field: Field) -> Result<(), Error> {
 
 fn attachment(field: Field) -> Result<Attachment, Error> {
     let mut file = field.object()?;
-    // A file is inline if the HTML shows it.
-    file.ignore(&["disposition"]);
+    // A file is inline if the HTML shows it. But SendGrid's examples give other files invalid ids with spaces.
+    let is_inline = file.text("disposition")?.eq_ignore_ascii_case("inline");
+    let content_id = Some(file.text("content_id")?).filter(|id| is_inline || !id.contains(' '));
+    // The client for Go has this field besides `filename`.
+    file.ignore(&["name"]);
     let attachment = Attachment {
         filename: file.text("filename")?,
         content_type: file.text("type")?,
         content: file.take("content").bytes()?,
-        content_id: file.text("content_id")?,
+        content_id: content_id.unwrap_or_default(),
     };
     file.finish(attachment)
 }
