@@ -201,6 +201,14 @@ fn an_attached_file_loses_an_id_with_spaces() {
 }
 
 #[test]
+fn a_calendar_needs_no_base64_at_resend() {
+    let calendar = "BEGIN:VCALENDAR\r\nMETHOD:REQUEST\r\nEND:VCALENDAR\r\n";
+    let mail = |content: &str| json!({ "attachments": [{ "content": content }] });
+    assert_eq!(parts(&sent(RESEND, &[], mail(calendar))[0]).attachments[0].content, calendar);
+    assert!(refused(RESEND, &[], mail("a: b")).body().contains("is not base64"));
+}
+
+#[test]
 fn a_form_that_is_cut_off_sends_nothing() {
     let form = multipart(&[("to", "a@x.example"), ("\"o:testmode\"", "yes")]);
     for length in 1..form.len() - "\r\n".len() {

@@ -47,10 +47,13 @@ fn attachment(field: Field) -> Result<Attachment, Error> {
     if content.value["type"] == "Buffer" {
         content = content.object()?.take("data");
     }
+    // Laravel and Resend's examples send a calendar as it is. Base64 has no colon.
+    let is_calendar =
+        content.value.as_str().is_some_and(|it| it.trim_start().starts_with("BEGIN:VCALENDAR"));
     let attachment = Attachment {
         filename: file.text("filename")?,
         content_type: any_of(&mut file, &["content_type", "contentType"])?,
-        content: content.bytes()?,
+        content: if is_calendar { content.text()?.into() } else { content.bytes()? },
         content_id: any_of(&mut file, &["content_id", "contentId", "inline_content_id"])?,
     };
     file.finish(attachment)
