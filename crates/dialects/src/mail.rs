@@ -15,7 +15,9 @@ use crate::error::quoted;
 use crate::json::Field;
 
 /// Frameworks such as Rails pass these on from a MIME message that they have built and not sent. We write our own.
-const GENERATED: [&str; 4] = ["Date", "MIME-Version", "Content-Type", "Content-Transfer-Encoding"];
+/// Return-Path is written by the receiver, and bounces become events.
+const GENERATED: [&str; 5] =
+    ["Date", "MIME-Version", "Content-Type", "Content-Transfer-Encoding", "Return-Path"];
 /// A longer text is no address. It is refused before it is parsed.
 const MAX_ADDRESS_BYTES: usize = 32 << 10;
 

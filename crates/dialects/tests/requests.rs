@@ -209,6 +209,15 @@ fn a_calendar_needs_no_base64_at_resend() {
 }
 
 #[test]
+fn fields_that_mailgun_does_not_use_stop_no_mail() {
+    let mime = format!("{MAILGUN}.mime");
+    let form = "to=a@x.example&message=A: b";
+    let repeated = format!("{form}&from=shop@x.example&subject=Hello");
+    assert_eq!(sent(&mime, &[], repeated), sent(&mime, &[], form));
+    assert!(parts(&sent(MAILGUN, &[], "h:return-path=<b@x.example>")[0]).headers.is_empty());
+}
+
+#[test]
 fn a_form_that_is_cut_off_sends_nothing() {
     let form = multipart(&[("to", "a@x.example"), ("\"o:testmode\"", "yes")]);
     for length in 1..form.len() - "\r\n".len() {

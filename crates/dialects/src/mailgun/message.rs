@@ -75,6 +75,8 @@ impl Message {
                 self.options.set_by_field(field, &entry.text()?)?;
             }
             ("message", _) if format == Format::Mime => self.mime = entry.value,
+            // Mailgun's examples repeat these fields of the message.
+            ("from" | "subject", _) if format == Format::Mime => {}
             _ if format == Format::Mime => {
                 let problem = "is not supported with a MIME message; use /messages for it";
                 return Err(Error::invalid(name, problem));
