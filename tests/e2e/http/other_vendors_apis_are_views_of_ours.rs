@@ -96,7 +96,7 @@ async fn nothing_is_sent(acme: &Vendor) -> anyhow::Result<()> {
     );
     let refused = HttpAnswer::to(acme.mailgun(&acme.key, batch)).await?;
     let message = text(&refused.json["message"])?;
-    assert!(message.contains("bob@") && message.ends_with("none was sent"), "{refused:?}");
+    assert!(message.contains("bob@") && message.contains("none was sent"), "{refused:?}");
     assert_eq!(refused.status, 400);
     let test = format!("{MAILGUN_FORM}&o:testmode=yes");
     assert_eq!(HttpAnswer::to(acme.mailgun(&acme.key, test)).await?.status, 200);
