@@ -181,6 +181,43 @@ fn a_field_that_would_change_the_mail_is_refused_by_name() {
 }
 
 #[test]
+fn a_wrong_key_has_a_name_that_all_clients_of_resend_know() {
+    let error = Error::new(StatusCode::UNAUTHORIZED, "API_KEY_INVALID", "the key is unknown");
+    let answer = Dialect::Resend.refuse(&head(RESEND, &[]).uri, &error);
+    assert_eq!(answer.status(), StatusCode::UNAUTHORIZED);
+    assert!(answer.body().contains(r#""name":"validation_error""#), "{answer:?}");
+}
+
+#[test]
+fn an_attached_file_loses_an_id_with_spaces() {
+    let mail = json!({ "personalizations": [{ "to": [{ "email": "a@x.example" }] }], "attachments": [
+        { "filename": "a.pdf", "name": "a", "disposition": "attachment", "content_id": "Annual Report" },
+        { "filename": "b.png", "content_id": "logo" },
+        { "filename": "c.png", "disposition": "inline", "content_id": "our logo" },
+    ] });
+    let messages = sent(SENDGRID, &[], mail);
+    let ids = parts(&messages[0]).attachments.iter().map(|file| file.content_id.as_str());
+    assert_eq!(Vec::from_iter(ids), ["", "logo", "our logo"]);
+}
+
+#[test]
+fn a_calendar_needs_no_base64_at_resend() {
+    let calendar = "BEGIN:VCALENDAR\r\nMETHOD:REQUEST\r\nEND:VCALENDAR\r\n";
+    let mail = |content: &str| json!({ "attachments": [{ "content": content }] });
+    assert_eq!(parts(&sent(RESEND, &[], mail(calendar))[0]).attachments[0].content, calendar);
+    assert!(refused(RESEND, &[], mail("a: b")).body().contains("is not base64"));
+}
+
+#[test]
+fn fields_that_mailgun_does_not_use_stop_no_mail() {
+    let mime = format!("{MAILGUN}.mime");
+    let form = "to=a@x.example&message=A: b";
+    let repeated = format!("{form}&from=shop@x.example&subject=Hello");
+    assert_eq!(sent(&mime, &[], repeated), sent(&mime, &[], form));
+    assert!(parts(&sent(MAILGUN, &[], "h:return-path=<b@x.example>")[0]).headers.is_empty());
+}
+
+#[test]
 fn a_form_that_is_cut_off_sends_nothing() {
     let form = multipart(&[("to", "a@x.example"), ("\"o:testmode\"", "yes")]);
     for length in 1..form.len() - "\r\n".len() {
