@@ -12,7 +12,7 @@ pub(crate) mod window;
 
 use std::time::Duration;
 
-use model::{Job, Sabotage, Timestamp};
+use model::{Job, Timestamp};
 use queue::{JobLease, Stage};
 
 use self::custody::Custody;
@@ -52,11 +52,6 @@ impl ActiveJob {
             true => self.initial_custody.max(Custody::MayBeElsewhere),
             false => self.initial_custody,
         }
-    }
-
-    /// Whether the job lease is no longer valid. Another worker may then have the job.
-    pub(crate) fn is_lost(&self) -> bool {
-        !self.lease.is_valid() && !Sabotage::NoLeaseCheck.is_on()
     }
 
     /// Gives the job back, for any worker to take at once. It was not attempted.

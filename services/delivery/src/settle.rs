@@ -108,7 +108,7 @@ impl Settler {
         let event = &judgement.event;
         // A delivery is recorded even without a valid lease. Any other result is left to the worker
         // that gets the job next.
-        if event.kind != EventKind::Delivered && !active.lease.is_valid() {
+        if event.kind != EventKind::Delivered && !self.holds(&active.lease).await {
             return tracing::info!(job = %active.job.id, "job lease lost, leaving the job to redelivery");
         }
         self.tally.settled(&active, event);
@@ -218,7 +218,7 @@ impl Settler {
     }
 
     async fn put_back(&self, active: ActiveJob, delay: Duration, waitlist: Option<Waitlist>) {
-        if !active.lease.is_valid() {
+        if !self.holds(&active.lease).await {
             return tracing::info!(job = %active.job.id, "job lease lost, leaving the job to redelivery");
         }
         let batching = active.custody().batching();
@@ -266,7 +266,7 @@ impl Settler {
                 permit = permits.acquire().await.ok();
                 due.at = due.at.max(self.after(self.min_delay()));
             }
-            if !lease.is_valid() {
+            if !self.holds(lease).await {
                 tracing::info!(job = %job.id, "job lease lost, leaving the job to redelivery");
                 return false;
             }
@@ -289,6 +289,17 @@ impl Settler {
             due.at = due.at.max(self.after(2 * self.ack_wait));
             batching = Batching::Single;
         }
+    }
+
+    /// Whether `lease` is valid. Waits for a late renewal, unless the worker shuts down.
+    pub(crate) async fn holds(&self, lease: &JobLease) -> bool {
+        let waiting = async {
+            tokio::select! {
+                holds = lease.holds() => holds,
+                () = self.shutdown.requested() => lease.is_valid(),
+            }
+        };
+        lease.is_valid() || Box::pin(waiting).await
     }
 
     /// The shortest time after which a postponed job comes back by itself.

@@ -49,6 +49,35 @@ async fn an_expired_job_lease_stays_invalid() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
+/// Under overload, renewals are late. The worker then waits for them, and keeps its jobs.
+#[tokio::test]
+async fn a_late_job_lease_is_waited_for() -> anyhow::Result<()> {
+    let ack_wait = Duration::from_secs(18);
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .configured(|config| config.nats.ack_wait = format!("{}s", ack_wait.as_secs()));
+    let cluster = setup.start_with(0).await?;
+    let url = cluster.nats_url()?;
+    let queue = Queue::connect(Settings { ack_wait, ..broker::settings(url) }).await?;
+    let (class, domain) = (Class::Bulk, "gmail.example".parse::<Domain>()?);
+    let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
+    let (publisher, payload) = (queue.publisher(), Bytes::from_static(b"a job"));
+    publisher.ready(&lane, class, &domain, JobId::fresh(), payload).await?;
+
+    let (leases, heartbeat) = queue.job_leases();
+    let lease = pull(&queue.puller(&lane, class, Stage::Ready, &leases)).await?;
+    while lease.is_valid() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    tokio::select! {
+        biased;
+        holds = lease.holds() => assert!(holds && lease.is_valid()),
+        () = heartbeat => bail!("the heartbeat ended"),
+    }
+    lease.settle_now().await;
+    cluster.finish().await
+}
+
 /// Leases are renewed every 2 s. The client waits 5 s for the silent stream's reply.
 #[tokio::test]
 async fn a_silent_stream_delays_no_other_renewal() -> anyhow::Result<()> {

@@ -47,7 +47,7 @@ impl JobState {
     /// its acknowledgement is confirmed.
     fn is_live(&self) -> bool {
         self.is_sending.load(Ordering::Relaxed)
-            || self.lease.is_valid() && !self.is_scheduled.load(Ordering::Relaxed)
+            || !self.lease.is_lost() && !self.is_scheduled.load(Ordering::Relaxed)
     }
 }
 

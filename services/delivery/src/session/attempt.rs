@@ -136,11 +136,12 @@ async fn check_sendable(
     let signatures = outgoing.signature.fields().await;
     let signatures = signatures.map_err(|problem| unsigned(sender, site, active, &problem))?;
     outgoing.refresh_send_lock(sender).await;
-    if active.is_lost() {
+    if active.lease.is_lost() && !Sabotage::NoLeaseCheck.is_on() {
         return Err(Disposition::Leave);
     }
-    if !outgoing.is_exclusive() {
-        // The send lock has expired, or was denied.
+    let is_late = !active.lease.is_valid() && !Sabotage::NoLeaseCheck.is_on();
+    if is_late || !outgoing.is_exclusive() {
+        // The job is prepared again, which waits for its lease and takes a new send lock.
         return Err(Disposition::PutBack);
     }
     Ok(signatures)
@@ -224,8 +225,8 @@ fn attempt_result(
             reply: refusal.reply,
         }),
         Err(SessionError::Fenced) if sender.shutdown().is_requested() => Err(Disposition::GiveBack),
-        // The send lock has expired, or was denied.
-        Err(SessionError::Fenced) if outgoing.active.lease.is_valid() => Err(Disposition::PutBack),
+        // The lease is late, or the send lock has expired or was denied.
+        Err(SessionError::Fenced) if !outgoing.active.lease.is_lost() => Err(Disposition::PutBack),
         Err(SessionError::Fenced) => Err(Disposition::Leave),
         // The host has failed in any case. But if it may have the message, the job does not move.
         Err(error) => match reroute::try_other_exchanger(sender, site, connection, outgoing) {

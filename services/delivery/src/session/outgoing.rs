@@ -82,7 +82,7 @@ impl Outgoing {
         encoding: BodyEncoding,
         active: ActiveJob,
     ) -> Result<Self, Unsendable> {
-        if active.is_lost() {
+        if !Sabotage::NoLeaseCheck.is_on() && !sender.settler.holds(&active.lease).await {
             let disposition = Disposition::Leave;
             return Err(Unsendable { active, disposition });
         }

@@ -208,7 +208,7 @@ impl Publisher {
     /// After an error, the batch is delivered again soon.
     pub async fn unpack(&self, batch: ScheduledBatch) -> Result<Vec<Pulled>, QueueError> {
         let _permit = self.unpack_permits.acquire().await;
-        if !batch.message.lease.is_valid() {
+        if !batch.message.lease.holds().await {
             return Ok(vec![]);
         }
         // Without the index, the jobs no longer count as waiting.

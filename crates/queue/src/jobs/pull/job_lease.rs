@@ -106,6 +106,17 @@ impl JobLease {
         self.message.lease.is_valid()
     }
 
+    /// Like [`Self::is_valid`], but waits for a renewal that is only late, for up to a third of `ack_wait`. Use it before
+    /// giving a job up: under overload all renewals are late, and redelivered jobs would add to the load.
+    pub async fn holds(&self) -> bool {
+        self.is_valid() || Box::pin(self.message.lease.outlasts_delay()).await
+    }
+
+    /// Whether the lease can no longer be renewed.
+    pub fn is_lost(&self) -> bool {
+        self.message.lease.is_lost()
+    }
+
     /// Whether another worker may have the job, too, because the nats-server has died since, or cannot be reached.
     pub fn may_be_shared(&self) -> bool {
         self.message.lease.may_be_shared()

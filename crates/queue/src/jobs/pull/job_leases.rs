@@ -5,7 +5,7 @@
 //! acknowledgement for every stream that asks for a reply. The reply renews a lease only if it
 //! arrives within `ack_wait` of the last renewal, because until then nats-server cannot have
 //! delivered the job to another worker. A lease that was not renewed in time is lost for good (ADR
-//! 10).
+//! 10). Shortly before that it is *late*: nobody relies on it, but it can still be renewed.
 //!
 //! There is one exception: after its process has died, a nats-server may have forgotten which
 //! worker has a job, and may deliver the job to another worker. `JobLease::may_be_shared` reports
@@ -24,7 +24,8 @@ use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use model::{Clock as _, SystemClock, Timestamp};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 use super::acks::{Acks, Delivery, PulledStream};
 use super::job_lease::JobLease;
@@ -91,6 +92,13 @@ impl Validity {
             Self::Lost => true,
         }
     }
+
+    /// When the lease will be lost, if it is late at `now`.
+    fn late_until(self, now: Instant, ack_wait: Duration) -> Option<Instant> {
+        let Self::Since(since) = self else { return None };
+        let is_late = !self.is_valid(now, ack_wait) && !self.is_lost(now, ack_wait);
+        is_late.then(|| since + ack_wait)
+    }
 }
 
 /// Messages of one stream, whose leases are confirmed by one reply.
@@ -101,6 +109,8 @@ type StreamLeases = Vec<(Key, Arc<Acker>)>;
 pub struct JobLeases {
     entries: Arc<Mutex<HashMap<Key, Entry>>>,
     generations: Arc<AtomicU64>,
+    /// Signals that leases were renewed.
+    renewed: Arc<Notify>,
     acks: Acks,
     connections: Connections,
     /// Whether streams have replicas. If so, the jobs of a pull can still come after a reconnect.
@@ -124,6 +134,7 @@ impl JobLeases {
         let leases = Self {
             entries: Arc::default(),
             generations: Arc::default(),
+            renewed: Arc::default(),
             acks: Acks::new(client, connections.clone(), settings.ack_wait),
             connections,
             is_replicated: settings.replicas > 1,
@@ -192,6 +203,7 @@ impl JobLeases {
         {
             entry.was_forgotten |= self.may_be_forgotten(entry);
             (entry.delivery, entry.validity) = (delivery, validity);
+            self.renewed.notify_waiters();
             return None;
         }
         let generation = self.generations.fetch_add(1, Ordering::Relaxed);
@@ -248,6 +260,8 @@ impl JobLeases {
                 entry.validity = entry.validity.renewed(asked, answered, self.ack_wait);
             }
         }
+        drop(entries);
+        self.renewed.notify_waiters();
     }
 
     /// Whether nats-server may have forgotten that this worker has the message.
@@ -280,9 +294,30 @@ pub struct LeaseHandle {
 impl LeaseHandle {
     /// Whether the lease is valid, and stays valid for a while.
     pub fn is_valid(&self) -> bool {
+        self.validity().is_valid(Instant::now(), self.leases.ack_wait)
+    }
+
+    /// Whether the lease has ended, or can no longer be renewed.
+    pub fn is_lost(&self) -> bool {
+        self.validity().is_lost(Instant::now(), self.leases.ack_wait)
+    }
+
+    /// Waits while the lease is late, and returns whether it is valid then.
+    pub(crate) async fn outlasts_delay(&self) -> bool {
+        loop {
+            let renewed = self.leases.renewed.notified();
+            let (validity, now) = (self.validity(), Instant::now());
+            let Some(lost_at) = validity.late_until(now, self.leases.ack_wait) else {
+                return validity.is_valid(now, self.leases.ack_wait);
+            };
+            // After a timeout, the next round finds the lease lost.
+            let _ = timeout_at(lost_at, renewed).await;
+        }
+    }
+
+    fn validity(&self) -> Validity {
         let entries = self.leases.entries.lock();
-        let entry = self.entry(&entries);
-        entry.is_some_and(|entry| entry.validity.is_valid(Instant::now(), self.leases.ack_wait))
+        self.entry(&entries).map_or(Validity::Lost, |entry| entry.validity)
     }
 
     /// How the message was delivered. `None` if a newer lease has replaced this one.
@@ -341,6 +376,14 @@ mod tests {
         assert_eq!(stopped, Validity::Lost);
         assert_eq!(stopped.renewed(after(41), after(41), ACK_WAIT), Validity::Lost);
         assert!(!stopped.is_valid(after(41), ACK_WAIT));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lease_is_late_before_it_is_lost() {
+        let validity = Validity::Since(after(0));
+        let late = [19, 20, 29, 30].map(|second| validity.late_until(after(second), ACK_WAIT));
+        assert_eq!(late, [None, Some(after(30)), Some(after(30)), None]);
+        assert!(validity.renewed(after(10), after(25), ACK_WAIT).is_valid(after(25), ACK_WAIT));
     }
 
     #[tokio::test(start_paused = true)]
