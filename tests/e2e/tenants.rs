@@ -9,6 +9,7 @@ mod an_unreadable_tenant_keeps_its_quota;
 mod another_tenants_message_is_not_found;
 mod apply_makes_the_state_match_a_file;
 mod content_is_kept_by_choice;
+mod one_tenant_cannot_fill_the_storage;
 mod quotas_hold_over_all_ingests;
 mod sending_domains_pass_authentication;
 mod tenants_are_isolated;

@@ -111,6 +111,7 @@ impl Acceptor {
             return Ok(replay(&draft));
         }
         self.readiness.check_room_for(draft.class)?;
+        self.readiness.large_tenants.check(tenant, draft.class)?;
         pool::check(&self.directory, &draft)?;
         if is_dry_run {
             return self.answer_dry_run(&draft).await;

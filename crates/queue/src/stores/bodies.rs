@@ -175,7 +175,7 @@ impl SharedBodies {
     }
 
     /// The size of all bodies of `tenant`, according to the stream's leader.
-    async fn bytes_of(&self, tenant: &Tenant) -> Result<u64, QueueError> {
+    pub async fn bytes_of(&self, tenant: &Tenant) -> Result<u64, QueueError> {
         let first_parts = part_subject(&format!("*.{tenant}.*.*"), 0);
         let subjects = self.stream.info_with_subjects(first_parts).await;
         let subjects = subjects.map_err(QueueError::from_request)?;

@@ -1,6 +1,7 @@
 //! Decides whether ingest accepts messages now: only while the queue stores them safely and has room.
 
 mod growth;
+mod large_tenants;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 use tonic_health::server::HealthReporter;
 
 use self::growth::Growth;
+use self::large_tenants::LargeTenants;
 use crate::problems::{MAX_STORAGE_USAGE, MAX_USAGE_FOR_BULK, storage_problem};
 
 /// How often the nats-servers are checked. A reconnect also triggers a check, and so does much new mail.
@@ -69,12 +71,17 @@ impl State {
 pub(crate) struct Readiness {
     state: Arc<RwLock<State>>,
     growth: Arc<Growth>,
+    pub(crate) large_tenants: LargeTenants,
 }
 
 impl Readiness {
     /// Ready: the queue was checked when the process started.
     pub(crate) fn ready() -> Self {
-        Self { state: Arc::new(RwLock::new(State::Ready)), growth: Arc::default() }
+        Self {
+            state: Arc::new(RwLock::new(State::Ready)),
+            growth: Arc::default(),
+            large_tenants: LargeTenants::default(),
+        }
     }
 
     /// Returns a refusal unless the queue can store messages safely.
@@ -240,6 +247,7 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, reporter: &Reporter) 
     if let Ok(condition) = &checked {
         reporter.storage_usage.set([([], condition.fullness)]);
         readiness.growth.set_storage(condition.smallest_storage);
+        readiness.large_tenants.set_storage(condition);
     }
     readiness.update(&checked);
 }

@@ -44,6 +44,11 @@ pub(super) async fn agent(
     let (backlogs, ask_backlogs) = deps.queue.backlogs();
     tasks.keep("follow the queue", ask_backlogs);
     let bodies = deps.queue.bodies().await.context("open the store of bodies")?;
+    let (large, configured) =
+        (readiness.large_tenants.clone(), config.api_keys.values().cloned().collect());
+    let counting =
+        large.keep_counting(deps.queue.clone(), bodies.clone(), directory.clone(), configured);
+    tasks.keep("count the storage of tenants", counting);
     let contents = match deps.log.is_some() {
         true => Some(deps.queue.open_contents().await?),
         false => None,
