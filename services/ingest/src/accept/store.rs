@@ -65,6 +65,7 @@ impl Acceptor {
         earlier: EarlierCall,
         copies: &Copies<'_>,
     ) -> Result<(), QueueError> {
+        self.readiness.count(size(job));
         match job.send_at {
             Some(at) => self.schedule(job, at, earlier, copies).await?,
             None => self.make_ready(job, earlier, copies).await?,

@@ -4,7 +4,6 @@ use access::refusal::{Reason, Refusal};
 use model::{Body, Job, Packing, SharedBody};
 use queue::PutError;
 
-use super::copy_memory::JOB_OVERHEAD;
 use super::published::{RETRY_HINT, refusal};
 use crate::accept::Acceptor;
 use crate::accept::draft::{Draft, StoredContent};
@@ -24,12 +23,10 @@ impl Acceptor {
             true => Packing::pack(&draft.content),
             false => (draft.content.clone(), Packing::Plain),
         };
-        let copies = bytes.len().saturating_mul(jobs);
-        let is_inline = copies <= MAX_INLINE_BYTES;
-        self.readiness.count(jobs * JOB_OVERHEAD + if is_inline { copies } else { bytes.len() });
-        if is_inline {
+        if bytes.len().saturating_mul(jobs) <= MAX_INLINE_BYTES {
             return Ok(StoredContent { body: Body::Inline(bytes), packing });
         }
+        self.readiness.count(bytes.len());
         let stored = Box::pin(self.bodies.put(&draft.tenant, draft.expires_at, &bytes)).await;
         let name = stored.map_err(|error| not_stored(draft, error))?;
         let jobs = u32::try_from(jobs).unwrap_or(u32::MAX);

@@ -17,7 +17,7 @@ const MIN_KIB_PER_STREAM: usize = 512;
 /// The most bulk jobs that are being stored in one stream. They fill one NATS message (ADR 18).
 const MAX_BULK_JOBS: usize = 64;
 /// The bytes of a job without its content and tags.
-pub(super) const JOB_OVERHEAD: usize = 512;
+const JOB_OVERHEAD: usize = 512;
 
 /// Limits the memory of publishes in flight. Each stream has its own equal budget, so a stuck
 /// stream does not use up that of the others.
