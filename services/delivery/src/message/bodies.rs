@@ -1,5 +1,5 @@
 //! Holds shared bodies while they are sent. Each body is in memory once, for any number of sessions. The memory for
-//! all of them is limited.
+//! all large ones is limited.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -13,6 +13,9 @@ use tokio::time::timeout;
 
 /// One permit of the semaphore, in bytes.
 const KIB: usize = 1024;
+/// A body up to this size needs no permit, like one inside its job. Otherwise a few large messages to a slow server would
+/// hold up every campaign.
+const SMALL_BYTES: u64 = 256 << 10;
 /// How long a session waits for memory, or for another session that reads the same body. Shorter
 /// than a server's command timeout.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -32,7 +35,7 @@ type Entry = AsyncMutex<Weak<LoadedBody>>;
 #[derive(Debug)]
 struct LoadedBody {
     bytes: Bytes,
-    _memory: OwnedSemaphorePermit,
+    _memory: Option<OwnedSemaphorePermit>,
 }
 
 /// A reference to a body that can back a `Bytes`.
@@ -62,7 +65,7 @@ pub(crate) enum BodyError {
 }
 
 impl Bodies {
-    /// Limits all bodies together to `bytes`. A larger body is loaded alone.
+    /// Limits all large bodies together to `bytes`. A larger body is loaded alone.
     pub(crate) fn new(bytes: u64) -> Self {
         let kib = usize::try_from(bytes).unwrap_or(usize::MAX) / KIB;
         let kib = kib.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
@@ -83,15 +86,20 @@ impl Bodies {
         if let Some(loaded) = body.upgrade() {
             return Ok(Bytes::from_owner(BodyRef(loaded)));
         }
-        let kib = usize::try_from(size).unwrap_or(usize::MAX).div_ceil(KIB);
-        let kib = u32::try_from(kib.clamp(1, self.kib)).unwrap_or(u32::MAX);
-        let memory = timeout(WAIT_TIMEOUT, Arc::clone(&self.memory).acquire_many_owned(kib)).await;
-        let Ok(Ok(memory)) = memory else {
-            return Err(BodyError::NoMemory);
+        let memory = match size <= SMALL_BYTES {
+            true => None,
+            false => Some(self.reserve(size).await?),
         };
         let loaded = Arc::new(LoadedBody { bytes: read.await?, _memory: memory });
         *body = Arc::downgrade(&loaded);
         Ok(Bytes::from_owner(BodyRef(loaded)))
+    }
+
+    async fn reserve(&self, size: u64) -> Result<OwnedSemaphorePermit, BodyError> {
+        let kib = usize::try_from(size).unwrap_or(usize::MAX).div_ceil(KIB);
+        let kib = u32::try_from(kib.clamp(1, self.kib)).unwrap_or(u32::MAX);
+        let memory = timeout(WAIT_TIMEOUT, Arc::clone(&self.memory).acquire_many_owned(kib)).await;
+        memory.ok().and_then(Result::ok).ok_or(BodyError::NoMemory)
     }
 
     /// Finds or creates the entry for `name`. Removes unused entries.
@@ -149,6 +157,14 @@ mod tests {
         drop((third, _second));
         // A body above the limit is loaded alone.
         assert!(bodies.get("d", 100 * MIB, read()).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_newsletter_does_not_wait_for_large_bodies() {
+        let bodies = Bodies::new(MIB);
+        let _large = bodies.get("large", MIB, async { Ok(body()) }).await.unwrap();
+        let small = bodies.get("small", 50 << 10, async { Ok(body().slice(..50 << 10)) }).await;
+        assert!(small.is_ok());
     }
 
     #[tokio::test]

@@ -328,7 +328,7 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
         let body = body.filter(|body| !job.has_own_copy() || matches_checksum(job, body));
         Ok(sender.copier.copy(job, body.ok_or(BodyError::Corrupt)?))
     };
-    // A body that differs for each recipient has copies, and each counts against the memory limit.
+    // A body that differs for each recipient has copies, and each large one counts against the memory limit.
     let copy = match job.has_own_copy() {
         true => format!("{name}/{}", job.id),
         false => name.clone(),
