@@ -23,6 +23,9 @@ const ROUND_PAUSE: Duration = Duration::from_millis(10);
 const ROUND_SIZE: usize = 16;
 /// The causes with the most tickets are served even if thousands of others have taken all the room.
 const ALWAYS_SERVED: usize = 8;
+/// So are the longest of each tenant, or one tenant's slow sites could keep all other mail waiting. The tenants share this
+/// many, but each has at least one.
+const SERVED_FOR_TENANTS: usize = 64;
 
 /// Recalls jobs, forever.
 pub(crate) async fn run(waitlists: Waitlists, recalls: Arc<Recalls>) {
@@ -43,6 +46,9 @@ pub(crate) async fn run(waitlists: Waitlists, recalls: Arc<Recalls>) {
         tokio::time::sleep_until(list_at).await;
     }
 }
+
+/// For each cause, the number of its tickets and their tenants.
+type Causes = HashMap<Tag, (u64, HashSet<Tag>)>;
 
 struct Recaller {
     waitlists: Waitlists,
@@ -67,21 +73,19 @@ impl Recaller {
     async fn list(&mut self) -> Result<usize, QueueError> {
         self.served.iter_mut().for_each(|served| served.has_failed = false);
         let listed = self.waitlists.list().await?;
-        let mut causes: HashMap<Tag, (u64, HashSet<Tag>)> = HashMap::new();
+        let mut causes = Causes::new();
         for (waitlist, tickets) in &listed {
             let (sum, tenants) = causes.entry(waitlist.cause).or_default();
             *sum += tickets;
             tenants.insert(waitlist.tenant);
         }
-        let mut longest: Vec<(u64, Tag)> =
-            causes.iter().map(|(cause, (tickets, _))| (*tickets, *cause)).collect();
-        longest.sort_unstable_by_key(|(tickets, _)| Reverse(*tickets));
+        let longest = ranked(&causes);
         for served in &mut self.served {
             served.follow(causes.remove(&served.cause).unwrap_or_default().1);
         }
-        for (rank, (_, cause)) in longest.into_iter().enumerate() {
+        for (cause, is_always_served) in longest {
             if let Some((_, tenants)) = causes.remove(&cause)
-                && (rank < ALWAYS_SERVED || self.recalls.has_room())
+                && (is_always_served || self.recalls.has_room())
             {
                 let demand = self.recalls.demand(self.waitlists.stream(), cause);
                 self.served.push(Served::new(cause, demand, tenants));
@@ -184,5 +188,42 @@ impl Drop for Served {
     fn drop(&mut self) {
         self.demand.expect_nothing();
         self.demand.set_backlog(false);
+    }
+}
+
+/// The causes, the longest first, each with whether it is served even without room.
+fn ranked(causes: &Causes) -> Vec<(Tag, bool)> {
+    let mut longest = Vec::from_iter(causes);
+    // The order of equals must stay, or each listing would admit other causes.
+    longest.sort_unstable_by_key(|(cause, (tickets, _))| (Reverse(*tickets), **cause));
+    let tenants = causes.values().flat_map(|(_, tenants)| tenants);
+    let mut ranks: HashMap<Tag, usize> = tenants.map(|tenant| (*tenant, 0)).collect();
+    let for_each = (SERVED_FOR_TENANTS / ranks.len().max(1)).clamp(1, ALWAYS_SERVED);
+    let mut ranked = Vec::new();
+    for (cause, (_, tenants)) in longest {
+        let mut is_always_served = ranked.len() < ALWAYS_SERVED;
+        for tenant in tenants {
+            let rank = ranks.entry(*tenant).or_default();
+            is_always_served |= *rank < for_each;
+            *rank += 1;
+        }
+        ranked.push((*cause, is_always_served));
+    }
+    ranked
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_long_waitlists_of_one_tenant_leave_room_for_another() {
+        let of = |tenant: &str| HashSet::from([Tag::of(&tenant)]);
+        let slow_sites = (0..1000_u64).map(|site| (Tag::of(&site), (100 + site, of("greedy"))));
+        let mut causes: Causes = slow_sites.collect();
+        causes.insert(Tag::of(&"google"), (1, of("other")));
+        let served = ranked(&causes).into_iter().filter(|(_, is_served)| *is_served);
+        let longest = (992..1000_u64).rev().map(|site| Tag::of(&site));
+        assert!(served.map(|(cause, _)| cause).eq(longest.chain([Tag::of(&"google")])));
     }
 }
