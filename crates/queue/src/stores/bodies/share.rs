@@ -4,11 +4,13 @@
 //! processes together can exceed a share by what they store in that time.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::{ByteSize, Tenant};
-use tokio::sync::Mutex;
+use parking_lot::Mutex;
+use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
 use super::PutError;
@@ -25,13 +27,22 @@ const COUNT_TTL: Duration = Duration::from_secs(2);
 pub(crate) struct Shares {
     /// The file storage of the smallest server, in bytes. Zero if it is unknown: then there is no limit.
     storage: AtomicU64,
-    used: Mutex<HashMap<Tenant, Usage>>,
+    used: Mutex<HashMap<Tenant, Arc<Account>>>,
 }
+
+/// The usage of one tenant. Only its own calls wait while it is counted, which takes long if it has many bodies.
+type Account = AsyncMutex<Option<Usage>>;
 
 #[derive(Debug, Clone, Copy)]
 struct Usage {
     bytes: u64,
     counted_at: Instant,
+}
+
+impl Usage {
+    fn is_current(&self) -> bool {
+        self.counted_at.elapsed() < COUNT_TTL
+    }
 }
 
 impl Shares {
@@ -51,18 +62,28 @@ impl Shares {
         if share == 0 {
             return Ok(());
         }
-        let mut used = self.used.lock().await;
-        used.retain(|_, usage| usage.counted_at.elapsed() < COUNT_TTL);
-        let usage = match used.get(tenant) {
-            Some(usage) => *usage,
+        let account = self.account(tenant);
+        let mut known = account.lock().await;
+        let usage = match known.take().filter(Usage::is_current) {
+            Some(usage) => usage,
             None => Usage { bytes: count.await?, counted_at: Instant::now() },
         };
-        let usage = used.entry(tenant.clone()).or_insert(usage);
+        let usage = known.insert(usage);
         if usage.bytes > 0 && usage.bytes + bytes > share {
             return Err(PutError::OverShare(ByteSize(share)));
         }
         usage.bytes += bytes;
         Ok(())
+    }
+
+    /// Finds or creates the account of `tenant`. Removes the outdated ones.
+    fn account(&self, tenant: &Tenant) -> Arc<Account> {
+        let is_current = |account: &Account| {
+            account.try_lock().is_ok_and(|usage| usage.as_ref().is_some_and(Usage::is_current))
+        };
+        let mut used = self.used.lock();
+        used.retain(|_, account| Arc::strong_count(account) > 1 || is_current(account.as_ref()));
+        Arc::clone(used.entry(tenant.clone()).or_default())
     }
 }
 
@@ -84,5 +105,18 @@ mod tests {
         assert!(fits("other", 150, 0).await, "a single body always fits");
         tokio::time::advance(COUNT_TTL).await;
         assert!(fits("acme", 30, 70).await, "removed bodies make room");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_count_delays_no_other_tenant() {
+        let shares = Shares::default();
+        shares.set_storage(400);
+        let (slow, other): (Tenant, Tenant) = ("slow".parse().unwrap(), "other".parse().unwrap());
+        tokio::select! {
+            biased;
+            _ = shares.reserve(&slow, 1, std::future::pending()) => panic!("the count has ended"),
+            reserved = shares.reserve(&other, 1, std::future::ready(Ok(0))) => reserved.unwrap(),
+            () = tokio::time::sleep(COUNT_TTL) => panic!("the other tenant waits"),
+        }
     }
 }
