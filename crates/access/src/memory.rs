@@ -1,6 +1,6 @@
 //! Limits what calls can use of this process: memory, and threads for long work.
 //!
-//! Everything that a client can make ingest keep in memory is reserved here first. No tenant gets more than half, so
+//! Everything that a tenant can make ingest keep in memory is reserved here first. No tenant gets more than half, so
 //! other tenants can always send. If nothing is free, a call waits.
 
 use std::collections::{HashMap, VecDeque};
@@ -39,8 +39,6 @@ const ANSWERS: u64 = 1;
 const WATCHES: u64 = 1;
 const CONNECTIONS: u64 = 2;
 const COPIES_TO_STORE: u64 = 1;
-/// The part of `ARRIVING` for bodies whose signature is not checked yet.
-const UNPROVEN: u64 = 1;
 /// Suppression imports that may collect addresses at once. Each uses up to 32 MiB.
 const IMPORTS: u32 = 2;
 
@@ -130,7 +128,6 @@ pub fn busy() -> Refusal {
 /// deadlocks.
 pub struct Memory {
     budget: ByteSize,
-    unproven: TenantSemaphore,
     arriving: TenantSemaphore,
     in_progress: TenantSemaphore,
     answers: TenantSemaphore,
@@ -147,7 +144,6 @@ impl Memory {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             budget,
-            unproven: TenantSemaphore::new(part(UNPROVEN)),
             arriving: TenantSemaphore::new(part(ARRIVING)),
             in_progress: TenantSemaphore::new(part(IN_PROGRESS)),
             answers: TenantSemaphore::new(part(ANSWERS)),
@@ -187,14 +183,6 @@ impl Memory {
     /// Waits for memory to receive `bytes` of a message.
     pub async fn arriving(&self, tenant: &Tenant, bytes: usize) -> Permit {
         self.arriving.acquire(tenant, units(bytes)).await
-    }
-
-    /// Waits for memory to receive a body that only claims to be of `tenant`. Such bodies never use the tenant's own
-    /// share. A permit is capped at half of their part, so together they take at most twice that part.
-    pub async fn unproven(&self, tenant: &Tenant, bytes: usize) -> [Permit; 2] {
-        let turn = self.unproven.acquire(tenant, units(bytes)).await;
-        let memory = Arc::clone(&self.arriving.all).acquire_many_owned(units(bytes)).await.ok();
-        [turn, Permit([None, memory])]
     }
 
     /// Waits for memory to accept a message of `bytes`, with `entries` in its repeated fields.

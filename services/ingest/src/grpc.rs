@@ -4,3 +4,4 @@ pub(crate) mod admission;
 pub(crate) mod connections;
 pub(crate) mod encryption;
 pub(crate) mod submission;
+pub(crate) mod unproven;

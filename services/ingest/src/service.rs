@@ -207,12 +207,12 @@ async fn start_services(
         .add_service(submission(agent.clone(), largest_call, tasks));
     let trail = Trail::start(&deps.queue, Arc::clone(keys), Arc::clone(&deps.clock), tasks);
     let routes = audit::admit_and_record(routes.prepare().into_axum_router(), admission, &trail);
-    let signatures = Signatures {
-        keys: Arc::clone(keys),
-        memory: Arc::clone(memory),
-        clock: Arc::clone(&deps.clock),
-        max_bytes: largest_call,
-    };
+    let signatures = Signatures::new(
+        Arc::clone(keys),
+        Arc::clone(memory),
+        Arc::clone(&deps.clock),
+        largest_call,
+    );
     Ok(Services { routes: http::beside(routes, signatures), agent })
 }
 

@@ -37,8 +37,8 @@ async fn other_vendors_apis_are_views_of_ours() -> anyhow::Result<()> {
     let strangers = stall_signed_bodies(&acme).await?;
     nothing_is_sent(&acme).await?;
     let id = each_sends_once(&acme).await?;
-    drop(strangers);
     ses_sends_once(&acme).await?;
+    drop(strangers);
 
     let (mut events, mut ids) = (Vec::new(), BTreeSet::new());
     let mut watched = cluster.api(0)?.events().await?;

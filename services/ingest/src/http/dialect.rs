@@ -65,9 +65,10 @@ async fn to_grpc(
     mut head: Parts,
     mut body: Body,
 ) -> Result<(Arc<Call>, Request), Error> {
-    let mut signed = Bytes::new();
+    let (mut signed, mut arrived) = (Bytes::new(), None);
     if dialect.is_signed() {
-        signed = signatures.prove(&mut head, body).await?;
+        let (bytes, memory) = signatures.prove(&mut head, body).await?;
+        (signed, arrived) = (bytes, Some(Arc::new(memory)));
         body = signed.clone().into();
     }
     let (max_bytes, now) = (signatures.max_bytes, signatures.clock.now());
@@ -82,6 +83,7 @@ async fn to_grpc(
     let (weighing, converting) = (Arc::clone(&translation), Arc::clone(&translation));
     head.extensions.insert(JsonBody {
         framing: Framing::Whole,
+        arrived,
         weigh: Arc::new(move |body: &Bytes| weighing.weigh(body)),
         convert: Arc::new(move |body: Bytes, _, frame: &mut Vec<u8>| {
             let converted = converting.request(&body, frame);

@@ -1,13 +1,13 @@
 //! Finds the API key of a request that is signed as for AWS (ADR 81).
 //!
 //! The signature covers the body, so the body comes before the proof. Until then it may be a stranger's: it is not
-//! parsed, and it takes nothing of the memory that the tenant's other calls need.
+//! parsed, it is charged only for the bytes that have arrived, and it takes nothing of any tenant's memory.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use access::keys::{Keys, SignedBy};
-use access::memory::{Memory, Permit, or_busy};
+use access::memory::{Memory, Permit, busy, or_busy};
 use axum::body::{Body, HttpBody as _};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
@@ -15,65 +15,107 @@ use bytes::Bytes;
 use dialects::Error;
 use dialects::ses::Signature;
 use http_body_util::BodyExt as _;
-use model::Clock;
+use model::{ApiKey, Clock};
 use tonic::Status;
 
 use super::dialect::refused;
 use crate::grpc::admission::{read_timeout, too_slow};
 use crate::grpc::connections::Peer;
+use crate::grpc::unproven::{Hold, Unproven};
 
 /// Checks signed requests.
 pub(crate) struct Signatures {
-    pub(crate) keys: Arc<Keys>,
-    pub(crate) memory: Arc<Memory>,
-    pub(crate) clock: Arc<dyn Clock>,
+    keys: Arc<Keys>,
+    memory: Arc<Memory>,
+    pub(super) clock: Arc<dyn Clock>,
     /// The maximum size of a call.
-    pub(crate) max_bytes: usize,
-}
-
-/// A body with its memory, which is released when admission has taken the body over.
-struct Charged {
-    bytes: Vec<u8>,
-    _permits: [Permit; 2],
-}
-
-impl AsRef<[u8]> for Charged {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
+    pub(super) max_bytes: usize,
+    heads: Unproven,
+    bodies: Unproven,
 }
 
 impl Signatures {
-    /// Reads the body, checks the signature, and marks the request with its key.
-    pub(super) async fn prove(&self, parts: &mut Parts, body: Body) -> Result<Bytes, Error> {
-        let mut signature = Signature::of(parts, self.clock.now())?;
-        let connection = parts.extensions.get::<Arc<Peer>>().zip(parts.extensions.get::<IpAddr>());
+    pub(crate) fn new(
+        keys: Arc<Keys>,
+        memory: Arc<Memory>,
+        clock: Arc<dyn Clock>,
+        max_bytes: usize,
+    ) -> Self {
+        let (heads, bodies) = (Unproven::for_heads(max_bytes / 2), Unproven::for_bodies(max_bytes));
+        Self { keys, memory, clock, max_bytes, heads, bodies }
+    }
+
+    /// Reads the body, checks the signature, and marks the request with its key. Returns the body, and the tenant's memory
+    /// for it.
+    pub(super) async fn prove(
+        &self,
+        parts: &mut Parts,
+        body: Body,
+    ) -> Result<(Bytes, Permit), Error> {
+        let signature = Signature::of(parts, self.clock.now())?;
+        let client = parts.extensions.get::<IpAddr>().copied();
+        let connection = parts.extensions.get::<Arc<Peer>>().zip(client);
         let (peer, client) =
             connection.ok_or_else(|| refused(Status::internal("the call has no connection")))?;
         let _in_progress = peer.call();
-        let key = self.keys.claimed_by(signature.access_key_id(), *client).map_err(refused)?;
+        let key = self.keys.claimed_by(signature.access_key_id(), client).map_err(refused)?;
+        let head = self.heads.hold_head(client, &parts.uri, &parts.headers);
+        let room = self.bodies.hold(client);
+        let proven = tokio::select! {
+            biased;
+            () = head.evicted() => Err(refused(busy())),
+            () = room.evicted() => Err(refused(busy())),
+            proven = self.check(signature, &key, body, &room) => proven,
+        };
+        let proven = proven?;
+        parts.extensions.insert(SignedBy(key));
+        Ok(proven)
+    }
+
+    /// Reads `body` into `room`. If `key` has signed it, waits for the memory of its tenant.
+    async fn check(
+        &self,
+        mut signature: Signature,
+        key: &ApiKey,
+        body: Body,
+        room: &Hold<'_>,
+    ) -> Result<(Bytes, Permit), Error> {
         let declared = body.size_hint().exact();
         let limit = declared.map_or(self.max_bytes, |it| usize::try_from(it).unwrap_or(usize::MAX));
         if limit > self.max_bytes {
             return Err(too_large(self.max_bytes));
         }
-        let permits = or_busy(self.memory.unproven(&key.tenant, limit)).await.map_err(refused)?;
-        let reading = tokio::time::timeout(read_timeout(limit), read(body, limit, &mut signature));
-        let bytes = reading.await.map_err(|_| refused(too_slow()))??;
+        let reading = read(body, limit, room, &mut signature);
+        let bytes = tokio::time::timeout(read_timeout(limit), reading).await;
+        let bytes = bytes.map_err(|_| refused(too_slow()))??;
         signature.verify(&self.keys.aws().map_err(refused)?.secret(&key.digest))?;
-        parts.extensions.insert(SignedBy(key));
-        Ok(Bytes::from_owner(Charged { bytes, _permits: permits }))
+        let memory = or_busy(self.memory.arriving(&key.tenant, bytes.capacity())).await;
+        Ok((Bytes::from(bytes), memory.map_err(refused)?))
     }
 }
 
 /// Reads at most `limit` bytes. Hashes them as they arrive, so that a large body delays no other call.
-async fn read(mut body: Body, limit: usize, signature: &mut Signature) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::with_capacity(limit);
+async fn read(
+    mut body: Body,
+    limit: usize,
+    room: &Hold<'_>,
+    signature: &mut Signature,
+) -> Result<Vec<u8>, Error> {
+    let mut bytes: Vec<u8> = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| refused(Status::cancelled("the client aborted the call")))?;
         let data = frame.into_data().unwrap_or_default();
-        if bytes.len() + data.len() > limit {
+        let length = bytes.len() + data.len();
+        if length > limit {
             return Err(too_large(limit));
+        }
+        if length > bytes.capacity() {
+            let capacity = (2 * bytes.capacity()).clamp(length, limit);
+            room.grow(capacity - bytes.capacity());
+            if room.is_evicted() {
+                return Err(refused(busy()));
+            }
+            bytes.reserve_exact(capacity - bytes.len());
         }
         signature.cover(&data);
         bytes.extend_from_slice(&data);

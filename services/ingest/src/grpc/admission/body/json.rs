@@ -26,6 +26,8 @@ type Weigh = dyn Fn(&Bytes) -> Weight + Send + Sync;
 #[derive(Clone)]
 pub(crate) struct JsonBody {
     pub(crate) framing: Framing,
+    /// The memory of a body that has been read and charged already, because it is signed.
+    pub(crate) arrived: Option<Arc<Permit>>,
     pub(crate) weigh: Arc<Weigh>,
     pub(crate) convert: Arc<Convert>,
 }
@@ -77,8 +79,9 @@ impl Messages {
         self.check_length(declared.unwrap_or_default())?;
         let max_bytes = self.reader.max_bytes;
         let (mut limit, mut arriving) = (declared.unwrap_or(SMALL_BYTES.min(max_bytes)), None);
+        let is_charged = self.reader.json.as_ref().is_some_and(|json| json.arrived.is_some());
         loop {
-            if let Some(tenant) = &self.reader.tenant {
+            if !is_charged && let Some(tenant) = &self.reader.tenant {
                 // This has a timeout even in a stream: calls that wait while they hold memory could deadlock.
                 arriving = Some(or_busy(self.reader.memory.arriving(tenant, limit)).await?);
             }
