@@ -17,7 +17,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use ipnet::IpNet;
-use model::Tenant;
+use model::{Tenant, client_network};
 use parking_lot::Mutex;
 use runtime::{Shutdown, Tasks, client_behind};
 use tokio::net::{TcpListener, TcpStream};
@@ -28,6 +28,7 @@ use tokio_util::either::Either;
 use tonic::codegen::Service as _;
 
 use super::encryption::Encryption;
+use super::unproven::first_to_go;
 
 /// The HTTP/2 flow control window in bytes, which is also the memory cost of a connection.
 const WINDOW_BYTES: u32 = 128 << 10;
@@ -70,6 +71,7 @@ pub(crate) struct Port {
 #[derive(Debug)]
 pub(crate) struct Peer {
     number: u64,
+    network: IpAddr,
     /// Set by the first call with a valid API key.
     tenant: OnceLock<Tenant>,
     in_progress: AtomicUsize,
@@ -92,9 +94,10 @@ impl Drop for Call {
 }
 
 impl Peer {
-    fn new(number: u64) -> Self {
+    fn new(number: u64, client: IpAddr) -> Self {
         Self {
             number,
+            network: client_network(client),
             tenant: OnceLock::new(),
             in_progress: AtomicUsize::new(0),
             begun: AtomicU64::new(0),
@@ -178,15 +181,15 @@ impl Connections {
     }
 
     /// Admits connection `number`, and evicts another at the limit. `None`: no connection can be evicted.
-    fn enter(&self, number: u64) -> Option<Arc<Peer>> {
+    fn enter(&self, number: u64, client: IpAddr) -> Option<Arc<Peer>> {
         let mut open = self.open.lock();
         if open.len() >= self.limit {
-            let ended = eviction_candidate(&open, self.limit / 2)?;
+            let ended = eviction_candidate(&open, self.limit)?;
             if let Some(peer) = open.remove(&ended) {
                 peer.end.request();
             }
         }
-        let peer = Arc::new(Peer::new(number));
+        let peer = Arc::new(Peer::new(number, client));
         open.insert(number, Arc::clone(&peer));
         Some(peer)
     }
@@ -196,17 +199,25 @@ impl Connections {
     }
 }
 
-/// Chooses the connection to evict: one without an API key, or else an idle one, or else one of a
-/// tenant with more than `fair`. The oldest goes first.
-fn eviction_candidate(open: &BTreeMap<u64, Arc<Peer>>, fair: usize) -> Option<u64> {
+/// Chooses the connection to evict: the oldest without an API key, of the client network that has the most of them.
+///
+/// Every client begins without a key, and readers of links and certificate authorities never have one. So tenants give way
+/// until such connections have a quarter of `limit`. Otherwise each new one would end the handshake of the one before.
+fn eviction_candidate(open: &BTreeMap<u64, Arc<Peer>>, limit: usize) -> Option<u64> {
+    let keyless = open.values().filter(|peer| peer.tenant.get().is_none());
+    let keyless = Vec::from_iter(keyless.map(|peer| (peer.number, peer.network, 1)));
+    let of_tenant = (keyless.len() <= limit / 4).then(|| tenants_candidate(open, limit / 2));
+    of_tenant.flatten().or_else(|| first_to_go(&keyless, 0))
+}
+
+/// The connection of a tenant that can go: an idle one, or else one of a tenant with more than `fair`. The oldest goes first.
+fn tenants_candidate(open: &BTreeMap<u64, Arc<Peer>>, fair: usize) -> Option<u64> {
     let mut tenants: BTreeMap<&str, usize> = BTreeMap::new();
     for tenant in open.values().filter_map(|peer| peer.tenant.get()) {
         *tenants.entry(tenant.as_str()).or_default() += 1;
     }
     let rank = |peer: &Peer| {
-        let Some(tenant) = peer.tenant.get() else {
-            return Some((2, 0, Reverse(peer.number)));
-        };
+        let tenant = peer.tenant.get()?;
         let siblings = tenants.get(tenant.as_str()).copied().unwrap_or_default();
         (peer.is_idle() || siblings > fair)
             .then(|| (i32::from(peer.is_idle()), siblings, Reverse(peer.number)))
@@ -239,7 +250,7 @@ pub(crate) async fn serve(port: Port, proxies: &[IpNet], memory: usize, tasks: &
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "connection lost");
         }
-        let Some(peer) = connections.enter(number) else {
+        let Some(peer) = connections.enter(number, client) else {
             tracing::debug!("connection refused, there are too many");
             continue;
         };
@@ -349,8 +360,10 @@ mod tests {
 
     use super::*;
 
+    const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
     fn enter(connections: &Connections, number: u64, tenant: &str) -> Arc<Peer> {
-        let peer = connections.enter(number).unwrap();
+        let peer = connections.enter(number, CLIENT).unwrap();
         peer.belongs_to(&tenant.parse().unwrap());
         peer
     }
@@ -373,7 +386,8 @@ mod tests {
     fn unauthenticated_connections_are_evicted_first() {
         let connections = Connections::new(3);
         let idle = enter(&connections, 0, "acme");
-        let (first, second) = (connections.enter(1).unwrap(), connections.enter(2).unwrap());
+        let (first, second) =
+            (connections.enter(1, CLIENT).unwrap(), connections.enter(2, CLIENT).unwrap());
         enter(&connections, 3, "acme");
         assert!(first.end.is_requested() && !second.end.is_requested());
         enter(&connections, 4, "acme");
@@ -382,9 +396,31 @@ mod tests {
         assert!(idle.end.is_requested());
     }
 
+    #[test]
+    fn a_flood_of_connections_evicts_its_own() {
+        let connections = Connections::new(8);
+        let reader = connections.enter(0, CLIENT).unwrap();
+        for number in 1..100 {
+            connections.enter(number, IpAddr::from([192, 0, 2, 1])).unwrap();
+        }
+        assert!(!reader.end.is_requested());
+    }
+
+    #[test]
+    fn idle_connections_of_tenants_leave_room_for_new_clients() {
+        let connections = Connections::new(8);
+        let idle = Vec::from_iter((0..8).map(|number| enter(&connections, number, "acme")));
+        let new = [8, 9, 10].map(|number| connections.enter(number, CLIENT).unwrap());
+        assert!(!new.iter().any(|peer| peer.end.is_requested()));
+        for number in 11..100 {
+            connections.enter(number, CLIENT).unwrap();
+        }
+        assert_eq!(idle.iter().filter(|peer| peer.end.is_requested()).count(), 3);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_connection_with_many_refused_or_public_calls_is_paused() {
-        let peer = Peer::new(0);
+        let peer = Peer::new(0, CLIENT);
         peer.belongs_to(&"acme".parse().unwrap());
         for _ in 0..WASTE_BUDGET {
             peer.was_refused();
@@ -410,6 +446,6 @@ mod tests {
         let third = enter(&connections, 4, "globex");
         let _call = third.call();
         assert!(peers[0].end.is_requested(), "it had more than half");
-        assert!(connections.enter(5).is_none(), "each has its half, and uses it");
+        assert!(connections.enter(5, CLIENT).is_none(), "each has its half, and uses it");
     }
 }
