@@ -17,6 +17,9 @@ use crate::session::Cookie;
 use crate::view::{Url, sentence};
 use crate::visit::App;
 
+/// The longest URL that a login leads back to. A stranger chooses it, and the answer repeats it several times as long.
+const MAX_NEXT_BYTES: usize = 2 << 10;
+
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Fields {
@@ -84,7 +87,7 @@ pub(crate) async fn log_out(
 
 /// Removes the cookie, and leads to the login page. After the login, the browser goes on to `next`.
 pub(crate) fn ask_for_key(next: &str) -> Response {
-    let login = Url::new("/login").with_some("next", next);
+    let login = Url::new("/login").with_some("next", if_short(next));
     let cookie = [(header::SET_COOKIE, Cookie::Session.removal())];
     (cookie, Redirect::to(login.as_ref())).into_response()
 }
@@ -138,6 +141,22 @@ async fn end_session(app: &App, peer: SocketAddr, headers: &HeaderMap) -> Result
 }
 
 fn show(status: StatusCode, next: &str, problem: &str) -> Response {
-    let page = Login { next, problem }.to_string();
+    let page = Login { next: if_short(next), problem }.to_string();
     (status, axum::response::Html(page)).into_response()
+}
+
+fn if_short(next: &str) -> &str {
+    if next.len() <= MAX_NEXT_BYTES { next } else { "" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_url_is_not_repeated() {
+        let location = |next: &str| ask_for_key(next).headers()[header::LOCATION].len();
+        assert!(location("/messages") > "/login".len());
+        assert_eq!(location(&"/".repeat(MAX_NEXT_BYTES + 1)), "/login".len());
+    }
 }

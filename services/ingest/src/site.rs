@@ -6,20 +6,27 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
 use runtime::Pages;
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::codegen::Service as _;
 use url::Url;
 
 use crate::grpc::connections::Peer;
+use crate::grpc::unproven::Unproven;
 
 /// The paths of tracked links begin with this.
 const TRACKED_LINKS: &str = "/t/";
 /// Requests for these paths are for the API even without a key, so that they get its error or its description.
 const API_PATHS: [&str; 5] = ["/v1/", "/v2/", "/v3/", "/postrider.", "/grpc."];
+/// The memory of all requests that wait for their connection's turn: about a thousand from browsers.
+const WAITING_BYTES: usize = 16 << 20;
 
 /// The pages that other services of this process have.
 #[derive(Debug, Clone, Default)]
@@ -50,6 +57,19 @@ struct Site {
     layout: Layout,
     api: Router,
     neighbours: Neighbours,
+    waiting: Unproven,
+}
+
+/// A page with its connection's permit.
+struct Charged {
+    page: Bytes,
+    _until_sent: Option<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.page
+    }
 }
 
 impl Layout {
@@ -93,7 +113,8 @@ impl Layout {
 
 /// The routes of the public port.
 pub(crate) fn router(layout: Layout, api: Router, neighbours: Neighbours) -> Router {
-    Router::new().fallback(serve).with_state(Arc::new(Site { layout, api, neighbours }))
+    let waiting = Unproven::for_heads(WAITING_BYTES);
+    Router::new().fallback(serve).with_state(Arc::new(Site { layout, api, neighbours, waiting }))
 }
 
 async fn serve(State(site): State<Arc<Site>>, request: Request) -> Response {
@@ -112,8 +133,32 @@ async fn serve(State(site): State<Arc<Site>>, request: Request) -> Response {
     let (Some(pages), Some(peer), Some(client)) = (pages, peer, client) else {
         return (StatusCode::NOT_FOUND, "There is no such page.\n").into_response();
     };
-    let (_call, _permit) = (peer.call(), peer.page().await);
-    pages.answer(as_http1(request), client).await
+    let _call = peer.call();
+    let waiting = site.waiting.hold_head(client, request.uri(), request.headers());
+    let permit = tokio::select! {
+        biased;
+        permit = peer.page() => permit,
+        () = waiting.evicted() => {
+            let advice = "Please try again in a minute.\n";
+            return (StatusCode::SERVICE_UNAVAILABLE, advice).into_response();
+        }
+    };
+    drop(waiting);
+    keep_until_sent(pages.answer(as_http1(request), client).await, permit).await
+}
+
+/// Lets the bytes of `answer` keep `permit`, so that a client that reads nothing gets no more pages. A stream needs a login,
+/// and keeps none: it may last for hours.
+async fn keep_until_sent(answer: Response, permit: Option<OwnedSemaphorePermit>) -> Response {
+    if answer.body().size_hint().exact().is_none() {
+        return answer;
+    }
+    let (head, body) = answer.into_parts();
+    let Ok(collected) = body.collect().await else {
+        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+    };
+    let page = Bytes::from_owner(Charged { page: collected.to_bytes(), _until_sent: permit });
+    Response::from_parts(head, Body::from(page))
 }
 
 /// The host and port that the client asks for. HTTP/2 has them in the URI.
@@ -136,10 +181,22 @@ fn as_http1(mut request: Request) -> Request {
 
 #[cfg(test)]
 mod tests {
-    use axum::body::Body;
+    use tokio::sync::Semaphore;
 
     use super::Addressee::{Api, Console, Links, Nobody};
     use super::*;
+
+    #[tokio::test]
+    async fn a_page_keeps_its_permit_until_its_bytes_are_sent() {
+        let permits = Arc::new(Semaphore::new(1));
+        let permit = Arc::clone(&permits).try_acquire_owned().ok();
+        let mut body = keep_until_sent("a page".into_response(), permit).await.into_body();
+        let unsent = body.frame().await.unwrap().unwrap().into_data().unwrap();
+        drop(body);
+        assert_eq!((&unsent[..], permits.available_permits()), (&b"a page"[..], 0));
+        drop(unsent);
+        assert_eq!(permits.available_permits(), 1);
+    }
 
     #[test]
     fn only_the_own_name_reaches_the_api_and_the_console() {
