@@ -29,6 +29,8 @@ const BUILT_IN: [&str; 5] = [
     "%recipient_fname%",
     "%recipient_lname%",
 ];
+/// No installation takes more in one message. The copy for each needs more memory than its address was charged.
+const MAX_RECIPIENTS: usize = 10_000;
 
 type Variables = Map<String, Value>;
 
@@ -45,6 +47,10 @@ pub(super) fn personalize(
     }
     let built_in = Vec::from_iter(BUILT_IN.into_iter().filter(|name| has(parts, name)));
     let recipients = parts.to.len() + parts.cc.len() + parts.bcc.len();
+    if recipients > MAX_RECIPIENTS {
+        let problem = format!("has {recipients} addresses, which are too many; split the call");
+        return Err(Error::invalid("to", problem));
+    }
     let mut variables = match (json, built_in.first()) {
         (Some(json), _) => by_address(json)?,
         (None, None) => return Ok(()),
@@ -144,4 +150,19 @@ fn own_value(placeholder: &str, to: &str, address: &str) -> String {
         _ => address,
     };
     value.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_recipients_are_refused_before_their_copies_are_made() {
+        let to = Vec::from_iter((0..=MAX_RECIPIENTS).map(|number| format!("{number}@x.example")));
+        let mut parts = MessageParts { to, ..MessageParts::default() };
+        let mut request = SubmitRequest::default();
+        let refused = personalize(&mut request, &mut parts, Some(&b"{}"[..])).unwrap_err();
+        assert!(refused.message.starts_with("to: has 10001 addresses"), "{refused:?}");
+        assert!(request.personalizations.is_empty());
+    }
 }
