@@ -24,6 +24,8 @@ pub(super) const INVALID: &str = "SIGNATURE_INVALID";
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const MAX_CLOCK_ERROR: SignedDuration = SignedDuration::from_mins(5);
+/// A query is decoded and sorted before anybody is known, so a stranger must not choose how long that takes.
+const MAX_QUERY_FIELDS: usize = 500;
 /// All but the unreserved characters of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
@@ -130,7 +132,14 @@ fn canonical(head: &Parts, signed_headers: &str) -> Result<Vec<u8>, Error> {
         return Err(invalid("SignedHeaders must have host, and be sorted and in lower case"));
     }
     let encoded = |bytes: &[u8]| percent_encode(bytes, RESERVED).to_string();
-    let query = url_encoded(head.uri.query().unwrap_or_default().to_owned().into());
+    let query = head.uri.query().unwrap_or_default();
+    if query.split('&').nth(MAX_QUERY_FIELDS).is_some() {
+        return Err(Error::invalid(
+            "query",
+            "has too many fields; send them in the body of a POST",
+        ));
+    }
+    let query = url_encoded(query.to_owned().into());
     let mut query =
         Vec::from_iter(query.map(|it| (encoded(it.name.as_bytes()), encoded(&it.value))));
     query.sort_unstable();
@@ -159,4 +168,19 @@ fn trimmed(value: &[u8]) -> Vec<u8> {
 
 fn invalid(problem: impl std::fmt::Display) -> Error {
     Error::new(StatusCode::FORBIDDEN, INVALID, format!("authorization: {problem}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_query_with_too_many_fields_is_not_sorted() {
+        let is_read = |fields: usize| {
+            let uri = format!("/?{}", vec!["a=b"; fields].join("&"));
+            let (head, ()) = http::Request::get(uri).body(()).unwrap().into_parts();
+            canonical(&head, "host").is_ok()
+        };
+        assert!(is_read(MAX_QUERY_FIELDS) && !is_read(MAX_QUERY_FIELDS + 1));
+    }
 }
