@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::Certificate;
 use super::issued::Leaf;
 use super::order::{self, Pair};
-use super::pace::{Budget, Obstacle, Setback};
+use super::pace::{Budget, Obstacle, Round, Setback};
 
 /// How often the certificates are compared with the names that need one.
 const TICK: Duration = Duration::from_secs(5);
@@ -127,16 +127,21 @@ impl Acme {
         loop {
             let names = wanted(&self);
             setbacks.retain(|name, _| names.contains_key(name));
-            for (name, tenant) in names.iter() {
+            let (mut round, mut in_turn) = (Round::default(), Vec::from_iter(names.iter()));
+            // A tenant's time may not be enough for all its names, so those that have waited longest go first.
+            in_turn.sort_by_key(|(name, _)| setbacks.get(name.as_str()).map(|it| it.next_try));
+            for (name, tenant) in in_turn {
                 let must_wait = setbacks.get(name).is_some_and(|it| it.next_try > Instant::now());
-                if must_wait || !self.deps.certificate.issued.is_due(name, self.deps.clock.now()) {
+                let is_due = self.deps.certificate.issued.is_due(name, self.deps.clock.now());
+                if must_wait || !is_due || !round.has_time_for(tenant.as_ref()) {
                     continue;
                 }
-                let earlier = setbacks.remove(name);
+                let (earlier, began) = (setbacks.remove(name), Instant::now());
                 if let Err(obstacle) = self.obtain(name, tenant.as_ref(), &mut budget).await {
                     log(name, tenant.as_ref(), &obstacle, earlier.as_ref());
                     setbacks.insert(name.clone(), Setback::after(earlier, obstacle));
                 }
+                round.charge(tenant.as_ref(), began.elapsed());
             }
             reporter.set(names.iter().filter_map(|(name, tenant)| {
                 self.problem(name, tenant.as_ref(), &setbacks.get(name)?.obstacle)

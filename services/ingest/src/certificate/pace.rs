@@ -2,7 +2,7 @@
 //!
 //! Authorities limit orders and failed checks for each account. Tenants share it with the installation's own names.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use model::Tenant;
@@ -12,6 +12,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// The orders in an hour for the tracking hosts of one tenant, and of all. Let's Encrypt allows an account 100.
 const TENANT_ORDERS: usize = 10;
 const ALL_ORDERS: usize = 50;
+/// After this much time in a round, a tenant's other names wait for the next one.
+const TENANT_TIME: Duration = Duration::from_secs(10);
 
 /// The reason why a name has not got its certificate.
 #[derive(Debug)]
@@ -62,9 +64,36 @@ impl Budget {
     }
 }
 
+/// The time that each tenant has taken in one round over all names. Its name servers decide how long a lookup takes.
+#[derive(Debug, Default)]
+pub(super) struct Round(HashMap<Tenant, Duration>);
+
+impl Round {
+    /// Whether another name of `tenant` may be tried. The installation's own names have no tenant, and no limit.
+    pub(super) fn has_time_for(&self, tenant: Option<&Tenant>) -> bool {
+        tenant.and_then(|tenant| self.0.get(tenant)).is_none_or(|taken| *taken < TENANT_TIME)
+    }
+
+    pub(super) fn charge(&mut self, tenant: Option<&Tenant>, taken: Duration) {
+        if let Some(tenant) = tenant {
+            *self.0.entry(tenant.clone()).or_default() += taken;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slow_name_servers_use_only_their_tenants_time() {
+        let [slow, other] = ["slow", "other"].map(|name| name.parse::<Tenant>().unwrap());
+        let mut round = Round::default();
+        round.charge(Some(&slow), TENANT_TIME);
+        round.charge(None, TENANT_TIME);
+        assert!(!round.has_time_for(Some(&slow)));
+        assert!(round.has_time_for(Some(&other)) && round.has_time_for(None));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn failed_orders_wait_longer_each_time() {
