@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 
 use api::internal::{Notice, NoticeLedger, TrackedProblem};
-use api::v1::Problem;
+use api::v1::{Problem, Severity};
 
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
@@ -14,12 +14,12 @@ const GATHERING: i64 = 15;
 /// How long a cause must be gone before its end is told: at first, and after each return. The first outlasts the restart
 /// of the process that sees it.
 const QUIET: [i64; 3] = [90, HOUR, DAY];
-/// The most notices in an hour.
-const MAX_NOTICES: usize = 12;
-/// The most problems in a ledger.
-const MAX_PROBLEMS: usize = 100;
-/// The installation's problems have this many times both limits, so that tenants cannot crowd them out.
-const RESERVE: usize = 2;
+/// The most notices in an hour, by [`rank`]. Each rank has a reserve, so that the lower ones cannot crowd it out.
+const MAX_NOTICES: [usize; 3] = [12, 18, 24];
+/// The most open problems in a ledger, by [`rank`]. The last also limits open and closed ones together.
+const MAX_PROBLEMS: [usize; 3] = [100, 150, 200];
+/// The [`rank`] of the installation's problems.
+const INSTALLATION: usize = 2;
 
 /// Notes the `current` problems. If a notice is due and none is unsent, writes it as `unsent`.
 pub(super) fn advance(
@@ -31,8 +31,9 @@ pub(super) fn advance(
     let by_id: HashMap<&str, &Problem> = current.iter().map(|it| (&*it.id, it)).collect();
     ledger.notice_times.retain(|time| now - time < HOUR);
     ledger.problems.retain_mut(|tracked| match by_id.get(id(tracked)) {
-        Some(problem) => {
-            note_present(tracked, problem, now);
+        Some(_) if tracked.is_closed => true,
+        Some(_) => {
+            tracked.gone_at = 0;
             true
         }
         None => note_absent(tracked, has_ended(id(tracked)), now),
@@ -46,7 +47,7 @@ pub(super) fn advance(
     };
     let all: Vec<_> = ledger.problems.iter().map(news).collect();
     let used = ledger.notice_times.len();
-    let is_due = |news: &News| now >= news.due_at && used < limit(MAX_NOTICES, &news.problem);
+    let is_due = |news: &News| now >= news.due_at && used < MAX_NOTICES[rank(&news.problem)];
     if all.iter().flatten().any(is_due) {
         write_notice(ledger, all, now);
     }
@@ -81,13 +82,6 @@ enum Change {
     Ended,
 }
 
-fn note_present(tracked: &mut TrackedProblem, problem: &Problem, now: i64) {
-    tracked.gone_at = 0;
-    if tracked.is_closed {
-        *tracked = TrackedProblem { returns: tracked.returns + 1, ..seen(problem, now) };
-    }
-}
-
 /// Returns whether the problem is still worth remembering.
 fn note_absent(tracked: &mut TrackedProblem, has_ended: bool, now: i64) -> bool {
     if tracked.is_closed {
@@ -104,18 +98,37 @@ fn is_trifle(tracked: &TrackedProblem) -> bool {
     tracked.told_at == 0 && (1..tracked.seen_at + GATHERING).contains(&tracked.gone_at)
 }
 
-/// Adds `problem` if it is new and there is room. Closed problems make way for it.
+/// Opens `problem` if it is new or has come back, and there is room.
 fn track(ledger: &mut NoticeLedger, problem: &Problem, now: i64) {
-    let (all, room) = (&mut ledger.problems, limit(MAX_PROBLEMS, problem));
-    if all.iter().any(|tracked| id(tracked) == problem.id) {
+    let all = &mut ledger.problems;
+    let known = all.iter().position(|tracked| id(tracked) == problem.id);
+    if known.is_some_and(|index| !all[index].is_closed) || !has_room(all, problem) {
         return;
     }
-    if all.len() >= room {
-        all.retain(|tracked| !tracked.is_closed);
+    if let Some(index) = known {
+        let returns = all[index].returns + 1;
+        all[index] = TrackedProblem { returns, ..seen(problem, now) };
+        return;
     }
-    if all.len() < room {
-        all.push(seen(problem, now));
+    if all.len() >= MAX_PROBLEMS[INSTALLATION] {
+        // Those of tenants make way first: a forgotten outage would be added, and told, again.
+        let closed = (0..all.len()).filter(|index| all[*index].is_closed);
+        let forgotten = closed.min_by_key(|index| tenant(&all[*index]).is_empty());
+        if let Some(index) = forgotten {
+            all.remove(index);
+        }
     }
+    all.push(seen(problem, now));
+}
+
+/// A tenant leaves as many places free as it takes, so that it cannot silence the others at the operator.
+fn has_room(all: &[TrackedProblem], problem: &Problem) -> bool {
+    let open = all.iter().filter(|tracked| !tracked.is_closed);
+    let taken = match problem.tenant.as_str() {
+        "" => 0,
+        name => open.clone().filter(|tracked| tenant(tracked) == name).count(),
+    };
+    open.count() + taken < MAX_PROBLEMS[rank(problem)]
 }
 
 fn news(tracked: &TrackedProblem, current: Option<&Problem>, has_ended: bool) -> Option<News> {
@@ -153,7 +166,8 @@ fn write_notice(ledger: &mut NoticeLedger, news: Vec<Option<News>>, now: i64) {
         tracked.is_closed = matches!(change, Change::Ended);
         (tracked.problem, tracked.told_at) = (Some(problem), now);
     }
-    notice.begun.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+    // The subject and Slack show only the first.
+    notice.begun.sort_by_key(|problem| std::cmp::Reverse((rank(problem), problem.severity)));
     ledger.notice_times.push(now);
     ledger.unsent = Some(notice);
 }
@@ -170,8 +184,16 @@ fn end_due_at(tracked: &TrackedProblem) -> i64 {
     tracked.gone_at + QUIET[(tracked.returns as usize).min(QUIET.len() - 1)]
 }
 
-fn limit(usual: usize, problem: &Problem) -> usize {
-    if problem.tenant.is_empty() { RESERVE * usual } else { usual }
+fn tenant(tracked: &TrackedProblem) -> &str {
+    tracked.problem.as_ref().map_or("", |problem| &problem.tenant)
+}
+
+/// 0 for a tenant's warning, 1 for a tenant's critical problem, and 2 for any problem of the installation.
+fn rank(problem: &Problem) -> usize {
+    match problem.tenant.is_empty() {
+        true => INSTALLATION,
+        false => usize::from(problem.severity() == Severity::Critical),
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! The notices that follow from problems over time.
 
-use api::v1::Severity;
-
 use super::*;
 
 /// A problem from its name. A capital makes it critical, and a digit makes it a tenant's.
@@ -95,8 +93,49 @@ fn a_tenant_cannot_crowd_out_the_installation() {
         format!("{} {own}", Vec::from_iter((0..time / 20).map(|n| format!("t{n}"))).join(" "))
     };
     let told = notices(HOUR, listed);
-    assert_eq!(told.len(), MAX_NOTICES + 1, "{told:?}");
-    assert!(told[MAX_NOTICES].starts_with("3015 ") && told[MAX_NOTICES].ends_with("+disk"));
+    assert_eq!(told.len(), MAX_NOTICES[0] + 1, "{told:?}");
+    assert!(told[MAX_NOTICES[0]].starts_with("3015 +disk "), "{told:?}");
+}
+
+/// Whether the problem `name` of globex is told, if it begins after all `others`.
+fn is_told_after(mut others: Vec<Problem>, name: &str) -> bool {
+    let (mut ledger, mut told) = (NoticeLedger::default(), Vec::new());
+    advance(&mut ledger, &others, |_| true, 100);
+    let late = Problem { tenant: "globex".into(), ..problem(name) };
+    others.push(late.clone());
+    for now in [200, 300] {
+        advance(&mut ledger, &others, |_| true, now);
+        told.extend(ledger.unsent.take().into_iter().flat_map(|notice| notice.begun));
+    }
+    told.contains(&late)
+}
+
+#[test]
+fn a_tenant_cannot_crowd_out_another() {
+    let warnings = (0..1000).map(|n| problem(&format!("domain{n}")));
+    assert!(is_told_after(warnings.collect(), "webhook"));
+    let critical = (0..1000).map(|n| problem(&format!("Campaign{n}")));
+    assert!(is_told_after(critical.collect(), "Pause"));
+}
+
+#[test]
+fn the_warnings_of_many_tenants_leave_room_for_a_critical_problem() {
+    let warning = |n: u32| Problem { tenant: format!("t{n}"), ..problem(&format!("link{n}")) };
+    assert!(is_told_after((0..5000).map(warning).collect(), "Pause"));
+}
+
+#[test]
+fn a_full_ledger_does_not_repeat_a_missed_outage() {
+    let missed = TrackedProblem { gone_at: 900, told_at: 120, ..seen(&problem("nats"), 100) };
+    let warning = |n: u32| Problem { tenant: format!("t{n}"), ..problem(&format!("link{n}")) };
+    let current = Vec::from_iter((0..300).map(warning));
+    let (mut ledger, mut ended) = (NoticeLedger::default(), 0);
+    for now in (900..1200).step_by(5) {
+        add_missed(&mut ledger, &missed);
+        advance(&mut ledger, &current, |_| true, now);
+        ended += ledger.unsent.take().map_or(0, |notice| notice.ended.len());
+    }
+    assert_eq!(ended, 1);
 }
 
 #[test]
