@@ -91,7 +91,9 @@ impl Board {
         let merged = merge(reports.flat_map(|(_, report)| report.problems.values().cloned()));
         let mut problems = Vec::from_iter(merged.into_values());
         problems.sort_by_cached_key(|problem| {
-            (Reverse((problem.severity, problem.stops_mail)), problem.since, problem.id())
+            // Reports and answers are cut off, and thousands of tenants may have the same warning.
+            let urgency = (problem.severity, problem.stops_mail, problem.tenant.is_none());
+            (Reverse(urgency), problem.since, problem.id())
         });
         problems
     }
@@ -129,7 +131,7 @@ mod tests {
     use model::Severity;
 
     use super::*;
-    use crate::problems::kinds::{NATS_DOWN, SOURCE_DOWN};
+    use crate::problems::kinds::{NATS_DOWN, QUOTA_FILLS, SOURCE_DOWN};
 
     const CHECK: Origin = Origin::Check(Uuid::nil());
 
@@ -193,5 +195,13 @@ mod tests {
         board.set(CHECK, [SOURCE_DOWN.about("a", "é\r\n\u{1b}".repeat(500))], at(0));
         let summary = &board.causes()[0].summary;
         assert!(summary.len() <= MAX_TEXT && !summary.contains(char::is_control), "{summary}");
+    }
+
+    #[test]
+    fn the_installation_comes_before_older_problems_of_tenants() {
+        let mut board = Board::default();
+        let old = QUOTA_FILLS.about("", "Used.").of("acme".parse().unwrap()).since(at(0));
+        board.set(CHECK, [old, SOURCE_DOWN.about("a", "Down.")], at(1000));
+        assert_eq!(board.to_report()[0].kind, SOURCE_DOWN.name);
     }
 }

@@ -7,7 +7,8 @@ use model::Problem;
 /// The problems at one moment.
 #[derive(Debug, Default)]
 pub struct ProblemList {
-    /// The problems whose cause has lasted for the delay of their kind: the most severe first, and then the oldest.
+    /// The problems whose cause has lasted for the delay of their kind: the most severe first, then the installation's, and
+    /// then the oldest.
     pub current: Vec<Problem>,
     /// The ids of all causes that are seen, listed or not.
     pub(super) seen: HashSet<String>,
