@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use records::Problems;
+use model::Severity;
+use records::problems::kinds::{self, Kind};
+use records::{ProblemList, Problems};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::{SecretUrl, http};
@@ -17,11 +19,49 @@ pub(super) async fn run(url: SecretUrl, problems: Problems) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if problems.list().lets_mail_flow()
+        if is_well(&problems.list())
             && let Err(error) = http::get(&url).await
         {
             let error = format!("{error:#}");
             tracing::warn!(error, "heartbeat not received; check notices.heartbeat_url");
         }
+    }
+}
+
+/// A broken way out counts too. It may hold only some mail, but if the notices are part of that, nothing else tells.
+fn is_well(list: &ProblemList) -> bool {
+    let critical = |kind: &Kind| {
+        let all = list.current.iter().filter(|problem| problem.kind == kind.name);
+        all.filter(|problem| problem.severity == Severity::Critical).count()
+    };
+    // One provider can have an outage of its own. Two mean that port 25 is blocked.
+    list.lets_mail_flow()
+        && critical(&kinds::DNS_DOWN) == 0
+        && critical(&kinds::SOURCE_DOWN) == 0
+        && critical(&kinds::PROVIDER_UNREACHABLE) < 2
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Problem;
+
+    use super::*;
+
+    fn beats(problems: &[Problem]) -> bool {
+        let mut list = ProblemList::default();
+        list.current = problems.to_vec();
+        is_well(&list)
+    }
+
+    #[test]
+    fn the_heartbeat_stops_when_mail_has_no_way_out() {
+        let relay = kinds::SOURCE_DOWN.about("relay", "");
+        let [google, yahoo] =
+            ["google", "yahoo"].map(|name| kinds::PROVIDER_UNREACHABLE.about(name, ""));
+        assert!(beats(&[relay.clone(), google.clone(), kinds::REDIS_DOWN.about("", "")]));
+        assert!(!beats(&[relay.critical()]));
+        assert!(!beats(&[google, yahoo]));
+        assert!(!beats(&[kinds::DNS_DOWN.about("", "")]));
+        assert!(!beats(&[kinds::NO_WORKER.about("", "")]));
     }
 }
