@@ -45,7 +45,11 @@ pub(super) fn slack(notice: &Notice) -> String {
     let more = all.len().saturating_sub(MAX_IN_SLACK);
     let more = (more > 0).then(|| format!("And {more} more: see `postrider problems`."));
     let paragraphs = all.into_iter().take(MAX_IN_SLACK).map(paragraph).chain(more);
-    let text = Vec::from_iter(paragraphs).join("\n\n");
+    let mut text = Vec::from_iter(paragraphs).join("\n\n");
+    // Other chat servers take these as plain words. A zero-width space breaks them.
+    for group in ["all", "channel", "everyone", "here"] {
+        text = text.replace(&format!("@{group}"), &format!("@\u{200b}{group}"));
+    }
     // Slack reads these as links and mentions, such as <!channel>.
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
@@ -119,5 +123,8 @@ mod tests {
     #[test]
     fn a_tenant_cannot_mention_people_in_slack() {
         assert!(slack(&notice()).starts_with("Critical: The campaign &lt;!channel&gt; is"));
+        let mut notice = notice();
+        notice.begun[0].summary = "The webhook fails: @channel @here".into();
+        assert!(!slack(&notice).contains("@channel") && !slack(&notice).contains("@here"));
     }
 }
