@@ -221,7 +221,7 @@ kinds! {
         "Mail is not affected, but a new listing would go unnoticed.",
         "Ask through your own resolver (`feedback.blocklists.dns_servers`) or with a paid key, or remove the list.");
     PROVIDER_UNREACHABLE = critical("provider_unreachable", 60,
-        "Connections fail to a well-known provider, or to one for which 100 messages wait.",
+        "Connections fail to a well-known provider. For any other, it is a warning for each tenant with 100 waiting messages.",
         "Its mail waits, and is retried until it expires.",
         "If no provider can be reached, have outgoing port 25 opened, or send through a relay: `postrider relay set`.");
     MAIL_QUARANTINED = warning("mail_quarantined", 0,
@@ -231,11 +231,11 @@ kinds! {
 
     // A tenant's mail.
     MAIL_STUCK = critical("mail_stuck", 15,
-        "Transactional mail has waited 10 minutes for its first attempt.",
+        "Transactional mail has waited 10 minutes for its first attempt. It is a warning if a provider has deferred all such mail for an hour.",
         "Receipts and password resets are late.",
         "See what it waits for with `postrider top --sort oldest`. Submit campaigns as bulk, so that they do not delay it.");
     MAIL_EXPIRES = critical("mail_expires", 30,
-        "Mail has waited half of its lifetime for its first attempt, or expires before its suspension ends.",
+        "Mail has waited half of its lifetime for its first attempt, or expires before its suspension ends. It is a warning if a provider has deferred all of it for that long.",
         "Mail that expires is not sent.",
         "See what it waits for with `postrider top --sort oldest`. End its suspension, or have the limits raised.");
     MAIL_BOUNCES = warning("mail_bounces", 15,

@@ -1,24 +1,29 @@
 //! The problems that a snapshot shows: those of the workers, of providers, and of each tenant's waiting mail. Has no I/O.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::internal::ProviderTraffic;
 use api::v1::{Limit, TopRow};
-use model::{Class, Order, Problem, Selection, Tenant, Timestamp, shell_flag};
+use model::{Class, Order, Problem, Selection, Severity, Tenant, Timestamp, shell_flag};
 use records::problems::kinds::{self, Kind};
 use records::problems::words::{count, sentence, time};
 use telemetry::OTHER;
 
 use super::paused::Paused;
-use super::snapshots::Snapshot;
+use super::snapshots::{Snapshot, has_failed_last};
 use super::top;
 use super::waiting::{State, Suspensions, Waiting};
 
 /// Transactional mail is stuck if it has had no attempt for this long.
 const MAX_DELAY: Duration = Duration::from_secs(600);
+/// The same if its attempts fail. This outlasts greylisting.
+const MAX_DEFERRAL: Duration = Duration::from_secs(3600);
 /// Domains that nobody can reach are common. One that is not well known counts only with this much waiting mail.
 const MUCH_MAIL: u64 = 100;
+/// Fewer deferred messages at a well-known provider may be full mailboxes.
+const SOME_MAIL: u64 = 10;
 /// Fewer bounces in a minute are no problem, whatever their share.
 const MANY_BOUNCES: u64 = 10;
 
@@ -30,11 +35,15 @@ pub(super) fn find(
 ) -> Vec<Problem> {
     let pauses = suspensions.iter().filter(|order| order.is_by_guard());
     let pauses = pauses.filter_map(|order| pause(order, *paused.get(&order.selection)?));
-    let mut providers = top::providers(snapshot);
     let awaited = awaited_providers(snapshot);
-    providers.retain(|row| awaited.contains(&*row.name));
     let mut problems = Vec::from_iter(workers(snapshot).into_iter().chain(pauses));
-    problems.extend(providers.iter().filter_map(|row| unreachable(snapshot, row)));
+    for row in top::providers(snapshot) {
+        if let Some(tenants) = awaited.get(&*row.name)
+            && let Some(provider) = snapshot.reports.providers.get(&row.name)
+        {
+            problems.extend(unreachable(&row, provider, tenants));
+        }
+    }
     problems.extend(bounces(snapshot));
     problems.extend(late(snapshot, suspensions));
     problems
@@ -88,26 +97,54 @@ fn pause(order: &Order, paused: Paused) -> Option<Problem> {
     ))
 }
 
-/// The providers for which mail waits. Notices do not count, because they must cause no others (ADR 79).
-fn awaited_providers(snapshot: &Snapshot) -> HashSet<&str> {
+/// For each provider, the number of waiting jobs of each tenant. Notices do not count, because they must cause no
+/// others (ADR 79).
+fn awaited_providers(snapshot: &Snapshot) -> HashMap<&str, BTreeMap<&str, u64>> {
     let providers = snapshot.provider_names();
-    let waiting = snapshot.count.waiting.iter().filter(|it| it.mail.tenant != Tenant::OPERATOR);
-    waiting.filter_map(|waiting| providers.get(&*waiting.mail.domain).copied()).collect()
+    let mut awaited: HashMap<&str, BTreeMap<&str, u64>> = HashMap::new();
+    for waiting in snapshot.count.waiting.iter().filter(|it| it.mail.tenant != Tenant::OPERATOR) {
+        if let Some(provider) = providers.get(&*waiting.mail.domain).copied() {
+            let tenants = awaited.entry(provider).or_default();
+            *tenants.entry(waiting.mail.tenant.as_str()).or_default() += waiting.jobs;
+        }
+    }
+    awaited
 }
 
-fn unreachable(snapshot: &Snapshot, row: &TopRow) -> Option<Problem> {
-    let provider = snapshot.reports.providers.get(&row.name)?;
-    let is_well_known = !["", OTHER].contains(&provider.label.as_str());
+fn is_well_known(provider: &ProviderTraffic) -> bool {
+    !["", OTHER].contains(&provider.label.as_str())
+}
+
+/// Any tenant can send to dead domains. So only a well-known provider is a problem of the installation.
+fn unreachable(
+    row: &TopRow,
+    provider: &ProviderTraffic,
+    tenants: &BTreeMap<&str, u64>,
+) -> Vec<Problem> {
     let cause = match row.limit() {
+        _ if row.sent > 0 => return Vec::new(),
         Limit::NoConnection => "connecting times out",
         Limit::SilentServer => "its server is connected but silent",
         Limit::CircuitBreaker if !row.detail.is_empty() => row.detail.as_str(),
-        _ => return None,
+        _ => return Vec::new(),
     };
-    (row.sent == 0 && (is_well_known || row.waiting >= MUCH_MAIL)).then(|| {
-        let summary = sentence(&format!("The provider {} cannot be reached: {cause}", row.name));
-        kinds::PROVIDER_UNREACHABLE.about(&row.name, summary)
-    })
+    let (kind, name) = (&kinds::PROVIDER_UNREACHABLE, &row.name);
+    if is_well_known(provider) {
+        let summary = sentence(&format!("The provider {name} cannot be reached: {cause}"));
+        return vec![kind.about(name, summary)];
+    }
+    let tenants = tenants.iter().filter(|(_, jobs)| **jobs >= MUCH_MAIL);
+    let problems = tenants.filter_map(|(tenant, jobs)| {
+        // The cause may be about another tenant's mail.
+        let summary = format!("{jobs} messages wait for {name}, which cannot be reached.");
+        let remedy = "Check the addresses. `postrider top` shows their domains.";
+        Some(warning(kind.about(name, summary)).remedy(remedy).of(tenant.parse().ok()?))
+    });
+    problems.collect()
+}
+
+fn warning(problem: Problem) -> Problem {
+    Problem { severity: Severity::Warning, ..problem }
 }
 
 fn bounces(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
@@ -123,22 +160,35 @@ fn bounces(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// The mail that is stuck, and the mail that will expire while it waits. Deferred mail is neither: some always expires.
+/// The mail that is stuck, and the mail that will expire while it waits.
 fn late(snapshot: &Snapshot, suspensions: &[Arc<Order>]) -> Vec<Problem> {
     let (providers, suspensions) = (snapshot.provider_names(), Suspensions::new(suspensions));
     let (mut stuck, mut expiring, now) = (Late::default(), Late::default(), snapshot.as_of);
+    let (mut deferred, mut expiring_deferred) = (Late::default(), Late::default());
     for waiting in snapshot.count.waiting.iter().filter(|it| it.state != State::Scheduled) {
         let provider = providers.get(&*waiting.mail.domain).copied().unwrap_or_default();
+        let is_old = now.duration_since(waiting.oldest) > now.duration_until(waiting.expires_at);
+        let is_late = |delay: Duration| {
+            waiting.mail.class == Class::Transactional && waiting.oldest < now - delay
+        };
         match suspensions.of(waiting, provider) {
             Some(order) if !order.is_by_guard() && waiting.expires_at < order.until => {
                 expiring.add(waiting, waiting.expires_at);
             }
             None if waiting.state == State::InLine => {
-                if now.duration_since(waiting.oldest) > now.duration_until(waiting.expires_at) {
+                if is_old {
                     expiring.add(waiting, waiting.expires_at);
                 }
-                if waiting.mail.class == Class::Transactional && waiting.oldest < now - MAX_DELAY {
+                if is_late(MAX_DELAY) {
                     stuck.add(waiting, waiting.oldest);
+                }
+            }
+            None if is_stalled(waiting, snapshot.reports.providers.get(provider)) => {
+                if is_old {
+                    expiring_deferred.add(waiting, waiting.expires_at);
+                }
+                if is_late(MAX_DEFERRAL) {
+                    deferred.add(waiting, waiting.oldest);
                 }
             }
             Some(_) | None => {}
@@ -150,7 +200,28 @@ fn late(snapshot: &Snapshot, suspensions: &[Arc<Order>]) -> Vec<Problem> {
     problems.extend(expiring.problems(&kinds::MAIL_EXPIRES, |mail, at| {
         format!("Waiting mail begins to expire at {at}: up to {mail}.")
     }));
+    let deferred = deferred.problems(&kinds::MAIL_STUCK, |mail, since| {
+        format!("A provider has deferred all transactional mail since {since}: up to {mail}.")
+    });
+    let expiring_deferred = expiring_deferred.problems(&kinds::MAIL_EXPIRES, |mail, at| {
+        format!("Mail that its provider keeps deferring begins to expire at {at}: up to {mail}.")
+    });
+    let remedy = "Read the replies with `postrider events --kind deferred --since 1d`.";
+    let stalled = deferred.into_iter().chain(expiring_deferred);
+    problems.extend(stalled.map(|problem| warning(problem).remedy(remedy)));
     problems
+}
+
+/// Some deferred mail always expires. It is a problem if there is much, and its provider has accepted nothing since.
+fn is_stalled(waiting: &Waiting, provider: Option<&ProviderTraffic>) -> bool {
+    provider.is_some_and(|provider| {
+        let delivered_at = provider.delivered_at.as_ref().and_then(api::timestamp_from_wire);
+        let enough = if is_well_known(provider) { SOME_MAIL } else { MUCH_MAIL };
+        waiting.state == State::Deferred
+            && waiting.jobs >= enough
+            && has_failed_last(provider)
+            && delivered_at.is_none_or(|at| at < waiting.oldest)
+    })
 }
 
 /// The number of late jobs of each tenant, and their earliest time.
@@ -172,80 +243,4 @@ impl<'a> Late<'a> {
 }
 
 #[cfg(test)]
-mod tests {
-    use model::{Action, Issuer};
-
-    use super::*;
-    use crate::operations::paused::paused;
-    use crate::operations::waiting::Mail;
-
-    fn hour(hours: f64) -> Timestamp {
-        Timestamp::UNIX_EPOCH + Duration::from_secs_f64(hours * 3600.0)
-    }
-
-    /// The problems at `now` of 382 messages that were accepted at hour 0, and expire at hour 72.
-    fn found(class: Class, state: State, order: Option<Order>, now: f64) -> Vec<Problem> {
-        let (tenant, domain, campaign) = ("acme".into(), "gmail.com".into(), "spring".into());
-        let mail = Mail { tenant, domain, campaign, class };
-        let mut snapshot = Snapshot { as_of: hour(now), ..Snapshot::of_workers(1) };
-        snapshot.count.waiting =
-            vec![Waiting { mail, state, jobs: 382, oldest: hour(0.0), expires_at: hour(72.0) }];
-        let orders = Vec::from_iter(order.map(Arc::new));
-        find(&snapshot, &orders, &paused(&orders, &snapshot.count.waiting))
-    }
-
-    fn kinds(class: Class, state: State, order: Option<Order>, now: f64) -> Vec<String> {
-        found(class, state, order, now).into_iter().map(|problem| problem.kind).collect()
-    }
-
-    fn suspension(by: &str, campaign: &str, until: f64) -> Option<Order> {
-        Some(Order {
-            action: Action::Suspend,
-            selection: Selection {
-                tenant: "acme".parse().ok(),
-                campaign: Some(campaign.to_owned()),
-                class: Some(Class::Bulk),
-                ..Selection::default()
-            },
-            at: hour(0.0),
-            until: hour(until),
-            issuer: Issuer::Administrator,
-            by: by.to_owned(),
-            reason: "21 % dead addresses".to_owned(),
-            hold: None,
-        })
-    }
-
-    #[test]
-    fn only_mail_without_an_attempt_is_stuck_or_about_to_expire() {
-        assert_eq!(kinds(Class::Transactional, State::InLine, None, 0.1), [""; 0]);
-        assert_eq!(kinds(Class::Transactional, State::InLine, None, 0.2), ["mail_stuck"]);
-        assert_eq!(kinds(Class::Bulk, State::InLine, None, 35.0), [""; 0]);
-        assert_eq!(kinds(Class::Bulk, State::InLine, None, 37.0), ["mail_expires"]);
-        for state in [State::Deferred, State::Scheduled] {
-            assert_eq!(kinds(Class::Transactional, state, None, 71.0), [""; 0]);
-        }
-    }
-
-    #[test]
-    fn a_suspension_is_a_problem_if_it_outlasts_its_mail() {
-        let until =
-            |hours| kinds(Class::Bulk, State::InLine, suspension("ann", "spring", hours), 1.0);
-        assert_eq!(until(71.0), [""; 0]);
-        assert_eq!(until(73.0), ["mail_expires"]);
-    }
-
-    #[test]
-    fn a_pause_says_how_many_wait_until_when_and_what_to_do() {
-        let of =
-            |name| found(Class::Bulk, State::InLine, suspension(Order::GUARD, name, 720.0), 1.0);
-        let [problem] = &of("spring")[..] else { panic!("{:?}", of("spring")) };
-        assert_eq!(problem.id(), "guard_paused/acme/spring");
-        assert_eq!(
-            problem.effect,
-            "It holds back 382 messages, of which the first expires at 1970-01-04 00:00 UTC."
-        );
-        assert!(problem.remedy.contains("cancel --tenant acme --campaign spring --class bulk`"));
-        assert_eq!(of("cancelled"), []);
-    }
-}
+mod tests;
