@@ -209,7 +209,7 @@ kinds! {
         "The other sources of its pool take over.",
         "Repair what is named here, or put another source into the pool with `postrider pool set`.");
     SOURCE_BLOCKED = critical("source_blocked", 30,
-        "A well-known provider refuses a source for its reputation, or any providers refuse a quarter of its mail for that.",
+        "A well-known provider refuses a source for its reputation, or, as a warning, other providers refuse a quarter of its mail for that.",
         "That mail waits, and is retried until it expires.",
         "Stop the cause, and ask for removal where the reply says. Meanwhile, send from another source or a relay: `postrider pool set`.");
     SOURCE_LISTED = warning("source_listed", 0,

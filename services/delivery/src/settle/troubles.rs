@@ -6,7 +6,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use model::{BounceClass, Event, EventKind, Path, Problem, Provider, Source, Tenant, Timestamp};
+use model::{
+    BounceClass, Event, EventKind, Path, Problem, Provider, Severity, Source, Tenant, Timestamp,
+};
 use parking_lot::Mutex;
 use records::problems::kinds;
 use records::problems::words::{sentence, time};
@@ -62,7 +64,10 @@ impl Troubles {
                 state.quarantines.insert(event.tenant.clone(), event.occurred_at);
             }
             (EventKind::Delivered, _, Some(hop), _) => state.delivered(&hop.source, &hop.provider),
-            (_, Some(BounceClass::Reputation), Some(hop), Some(reply)) => {
+            // A refused notice must cause no other (ADR 79).
+            (_, Some(BounceClass::Reputation), Some(hop), Some(reply))
+                if !event.tenant.is_operator() =>
+            {
                 let path = Path { provider: hop.provider.clone(), source: hop.source.clone() };
                 let reply = reply.without_recipient(&event.recipient).to_string();
                 state.refused(&path, is_well_known(&hop.provider), reply, event.occurred_at);
@@ -131,7 +136,9 @@ impl Block {
                 "{refusals} of the last {count} attempts from the source {source} were refused for its \
                  reputation, the last by {provider}: {reply}"
             );
-            kinds::SOURCE_BLOCKED.about(source, sentence(&summary))
+            // A tenant's own server can say so. As a warning, that cannot hide a later block by a large provider.
+            let severity = self.only.as_ref().map_or(Severity::Warning, |_| Severity::Critical);
+            Problem { severity, ..kinds::SOURCE_BLOCKED.about(source, sentence(&summary)) }
         })
     }
 }
@@ -177,5 +184,20 @@ mod tests {
         assert!(is_blocked("GGGGGGyyyy") && is_blocked("GGGGGGgg"));
         assert!(!is_blocked("GGGGGGggg"));
         assert_eq!(play("GGGGGG").problems(NOW + BLOCK_SHOWN), []);
+    }
+
+    #[test]
+    fn only_a_well_known_provider_makes_a_block_critical() {
+        let worst = |results: &str| play(results).problems(NOW).iter().map(|it| it.severity).max();
+        assert_eq!(worst("SSSSSS"), Some(Severity::Warning));
+        assert_eq!(worst("SSSSSSGGG"), Some(Severity::Critical));
+    }
+
+    #[test]
+    fn a_quarantine_is_its_tenants_problem_for_a_day() {
+        let troubles = Troubles::default();
+        troubles.0.lock().quarantines.insert("acme".parse().unwrap(), NOW);
+        assert_eq!(troubles.problems(NOW)[0].id(), "mail_quarantined/acme/");
+        assert_eq!(troubles.problems(NOW + QUARANTINE_SHOWN), []);
     }
 }
