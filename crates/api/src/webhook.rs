@@ -18,6 +18,8 @@ use crate::{DecodeError, internal, v1};
 const VERSION: u32 = 1;
 /// Events are stored only roughly in the order of their times, so a gap begins this much before its first known event.
 const DISORDER: Duration = Duration::from_secs(10);
+/// A loss is a problem for this long after it began, or after `since` if that is later.
+const LOSS_SHOWN: Duration = Duration::from_secs(7 * 86_400);
 
 /// A webhook whose tenant, name and id are valid, and so can be part of keys and subjects.
 #[derive(Debug, Clone, PartialEq)]
@@ -108,8 +110,23 @@ impl StoredWebhook {
         timestamp_from_wire(self.shown.missed_since.as_ref()?)
     }
 
+    /// Whether [`Self::miss`] would change nothing for a loss at `time`.
+    pub fn shows_loss(&self, time: Timestamp) -> bool {
+        self.missed_since().is_some_and(|known| known <= time) && !self.has_stale_loss(time)
+    }
+
+    /// Whether it has a loss that was never replayed, and is no problem any more at `now`.
+    fn has_stale_loss(&self, now: Timestamp) -> bool {
+        let is_stale = |known: Timestamp| known.max(time(self.shown.since)) + LOSS_SHOWN <= now;
+        self.shown.state() == v1::WebhookState::Active && self.missed_since().is_some_and(is_stale)
+    }
+
     /// Notes that it has missed events from `time` on.
     pub fn miss(&mut self, time: Timestamp) {
+        // Otherwise one old loss would hide all later ones.
+        if self.has_stale_loss(time) {
+            self.shown.since = Some(timestamp_to_wire(time));
+        }
         let earliest = self.missed_since().map_or(time, |known| known.min(time));
         self.shown.missed_since = Some(timestamp_to_wire(earliest));
     }

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::attempts::Attempts;
 use super::backoff::{Backoff, retry_delay};
 use super::client::{Client, Posted};
+use super::state::GONE;
 use super::turn::{self, Ended, Open, Turn};
 use super::{RETRY_DELAY, Shared, outbox, time};
 
@@ -208,8 +209,14 @@ impl Sender {
             self.retries.insert((now + retry_delay(turn.attempt), next));
             self.backoff.failed(turn.attempt, now);
             self.backoff.wait(retry_after.unwrap_or_default(), now);
-            let since = *self.failing_since.get_or_insert(self.shared.clock.now());
-            self.shared.note_failure(&self.webhook, &attempt, since).await;
+            // A refused notice must cause no other (ADR 79). The problems of the tenant `operator` never do.
+            if !open.has_only_notices()
+                || self.webhook.tenant.is_operator()
+                || attempt.status == GONE
+            {
+                let since = *self.failing_since.get_or_insert(self.shared.clock.now());
+                self.shared.note_failure(&self.webhook, &attempt, since).await;
+            }
         }
         self.attempts.push(attempt);
     }

@@ -18,7 +18,7 @@ use crate::metrics::Loss;
 /// Shorter outages are not recorded, so that a flapping endpoint cannot keep the directory busy.
 const FAILING_AFTER: Duration = Duration::from_secs(60);
 /// The status with which an endpoint asks for no more requests.
-const GONE: u32 = 410;
+pub(super) const GONE: u32 = 410;
 const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before a gap is stored again. Mostly another process has changed the record, which is known at once.
 const CONFLICT_DELAY: Duration = Duration::from_millis(100);
@@ -64,7 +64,7 @@ impl Shared {
     ) {
         self.tally.dropped(loss, events);
         while let Some(current) = self.current(webhook)
-            && current.missed_since().is_none_or(|known| known > since)
+            && !current.shows_loss(since)
         {
             if !self.change(webhook, |current| current.miss(since)).await {
                 tokio::time::sleep(CONFLICT_DELAY).await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::StoredWebhook;
-use api::v1::Event;
+use api::v1::{Event, EventKind};
 use bytes::Bytes;
 
 use super::client::{Client, Posted};
@@ -46,6 +46,12 @@ impl Open {
 
     pub(super) fn is_done(&self) -> bool {
         self.turn.done >= self.events.len()
+    }
+
+    /// Whether all events that are left tell of problems.
+    pub(super) fn has_only_notices(&self) -> bool {
+        let mut left = self.events.iter().skip(self.turn.done);
+        left.all(|event| matches!(event.kind(), EventKind::ProblemBegan | EventKind::ProblemEnded))
     }
 
     /// Hides erased recipients in the next batch. Skips the events that the format cannot express after that.
@@ -95,4 +101,19 @@ pub(super) async fn take(
     }
     let bytes = body.bytes.len();
     Some(Ended { open, bytes, posted })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_with_an_event_of_mail_is_no_notice() {
+        let kinds = [EventKind::Bounced, EventKind::ProblemBegan, EventKind::ProblemEnded];
+        let events = kinds.map(|kind| Event { kind: kind.into(), ..Event::default() });
+        let mut open = Open { turn: Turn::first(1), events: events.into() };
+        assert!(!open.has_only_notices());
+        open.turn.done = 1;
+        assert!(open.has_only_notices());
+    }
 }

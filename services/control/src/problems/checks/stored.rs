@@ -101,7 +101,8 @@ pub(super) fn of_quota(tenant: &Tenant, spent: u64, quota: u64) -> Option<Proble
 
 #[cfg(test)]
 mod tests {
-    use model::WebhookId;
+    use api::v1::{Blocklist, Listing};
+    use model::{Severity, WebhookId};
 
     use super::*;
 
@@ -124,6 +125,10 @@ mod tests {
         assert_eq!(kinds(&webhook), ["", ""]);
         webhook.miss(then);
         assert_eq!(kinds(&webhook), ["webhook_missed", ""]);
+        assert!(webhook.shows_loss(then + WEEK / 2) && !webhook.shows_loss(then + WEEK));
+        webhook.miss(then + WEEK);
+        assert_eq!(kinds(&webhook)[1], "webhook_missed", "a new loss after an old one");
+        assert!(webhook.shows_loss(then + WEEK) && webhook.missed_since() == Some(then));
         webhook.set_state(WebhookState::Failing, then, "the endpoint answered 500");
         assert_eq!(kinds(&webhook), ["webhook_fails"; 2]);
         webhook.set_state(WebhookState::Disabled, then, "the endpoint answered 410");
