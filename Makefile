@@ -127,6 +127,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   faults/a_stopped_worker_sends_nothing_late \
   feedback/a_bad_list_is_paused \
   feedback/a_long_suppression_list_costs_no_more \
+  incidents/the_list_has_what_is_wrong \
   limits/a_backlog_leaves_as_soon_as_it_may \
   limits/a_busy_worker_keeps_sending \
   limits/a_campaign_delays_no_other_tenant \
@@ -150,7 +151,8 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   storage/a_backlog_costs_little \
   storage/shared_bodies_leave_the_store \
   submit/no_client_exhausts_memory \
-  webhooks/no_webhook_is_lost)
+  webhooks/no_webhook_is_lost \
+  webhooks/problems_reach_a_person)
 TESTS ?= $(patsubst %.rs,%::,$(notdir $(PROOF_FILES)))
 
 # TESTS="a_killed_ a_full_" selects tests.

@@ -1,4 +1,5 @@
-//! The list of problems has each incident and nothing else, in every ingest and every tool, until it is repaired.
+//! The list of problems has each incident and nothing else, in every ingest and every tool, until it is repaired. In
+//! `make proof`, the operator is also told of each once when it begins, and once when it ends.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,17 +25,22 @@ const INCIDENTS: [(&str, &str); 7] = [
     ("log_down//", "cannot be read"),
     ("source_blocked//default", "zen.spamhaus.org"),
     ("source_down//main", "Connection refused"),
-    ("webhook_fails/acme/shop", "410"),
+    ("webhook_fails/acme/shop", "answered 410"),
 ];
 const BLOCKED: usize = 6;
+/// The first word about a problem that begins.
+const BEGAN: [&str; 2] = ["Critical", "Warning"];
+/// A notice waits for others, and an end for a return of its cause.
+const NOTICE_TIME: Duration = PATIENCE.saturating_add(Duration::from_secs(180));
 
 #[tokio::test]
 async fn each_incident_is_listed_until_it_is_repaired() -> anyhow::Result<()> {
-    let (mut cluster, second) = start().await?;
+    let receiver = Receiver::start().await?;
+    let (mut cluster, second) = start(&receiver).await?;
     let blocked = block_the_source(&mut cluster).await?;
     blocked.learns(Cause::Blocklist, ALL).await?;
 
-    let (receiver, zone) = (Receiver::start().await?, cluster.stack()?.zone_file());
+    let zone = cluster.stack()?.zone_file();
     cluster.stack()?.add_domain(1, "shop.example").await?;
     let records = std::fs::read(&zone)?;
     std::fs::write(&zone, "")?;
@@ -66,6 +72,8 @@ async fn each_incident_is_listed_until_it_is_repaired() -> anyhow::Result<()> {
     lists(&cluster.api(0)?, &INCIDENTS[6..]).await?;
     lists(&cluster.api(1)?, &INCIDENTS[2..3]).await?;
     every_tool_shows_them(&mut cluster).await?;
+    let mut posted = Vec::new();
+    each_is_told_once(&receiver, &mut posted, &BEGAN).await?;
 
     cluster.kill("blind").await?;
     cluster.postgres()?.start_again().await?;
@@ -83,12 +91,15 @@ async fn each_incident_is_listed_until_it_is_repaired() -> anyhow::Result<()> {
     let replay = remedy.split('`').nth(1).and_then(|command| command.strip_prefix("postrider "));
     cluster.administer(replay.context("it names a command")?).await?;
     lists(&second, &[]).await?;
+    each_is_told_once(&receiver, &mut posted, &["Resolved"]).await?;
+    each_is_told_once(&receiver, &mut posted, &BEGAN).await?;
     cluster.finish().await
 }
 
 #[tokio::test]
 async fn a_healthy_installation_has_no_problem() -> anyhow::Result<()> {
-    let (mut cluster, second) = start().await?;
+    let receiver = Receiver::start().await?;
+    let (mut cluster, second) = start(&receiver).await?;
     cluster.stack()?.start_worker("worker-2")?;
     let sender = second.clone().with_key(cluster.key(0)?)?;
     // Longer than the delay of every kind that such mail could raise.
@@ -110,11 +121,12 @@ async fn a_healthy_installation_has_no_problem() -> anyhow::Result<()> {
     };
     tokio::try_join!(sending, restart_one_by_one(&mut cluster))?;
     assert_eq!(cluster.admin()?.current_problems().await?, []);
+    ensure!(receiver.take("slack").is_empty(), "a notice was sent");
     cluster.finish().await
 }
 
-/// Every service, and the administrator's client for a second ingest.
-async fn start() -> anyhow::Result<(Cluster, Api)> {
+/// Every service, and the administrator's client for a second ingest. `receiver` plays Slack.
+async fn start(receiver: &Receiver) -> anyhow::Result<(Cluster, Api)> {
     let setup = setup().tenant("globex").with_postgres().saying_anything().configured(|config| {
         let refusal = format!(
             "rcpt first {BLOCKED}: say 554 5.7.1 Service unavailable: client host blocked using zen.spamhaus.org"
@@ -124,6 +136,7 @@ async fn start() -> anyhow::Result<(Cluster, Api)> {
         // The simulator's DNS is not signed, which is a problem.
         config.delivery.tls.dane = DaneMode::Off;
         config.delivery.retry_delays = vec!["1h".into()];
+        config.notices.slack_url = receiver.url("slack");
     });
     let mut cluster = setup.start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
@@ -156,6 +169,32 @@ async fn lists(api: &Api, expected: &[(&str, &str)]) -> anyhow::Result<()> {
     })
     .await;
     listed.with_context(|| format!("expected {expected:?}, found {found:#?}"))
+}
+
+/// In `make proof`, waits until Slack has had each incident in one of these `states`. `posted` collects all its lines.
+async fn each_is_told_once(
+    receiver: &Receiver,
+    posted: &mut Vec<String>,
+    states: &[&str],
+) -> anyhow::Result<()> {
+    if sized(true, false) {
+        return Ok(());
+    }
+    let told = eventually("each incident is told", NOTICE_TIME, async || {
+        for hook in receiver.take("slack") {
+            let message = hook.objects().remove(0);
+            posted.extend(message["text"].as_str().unwrap_or_default().lines().map(str::to_owned));
+        }
+        let counts = INCIDENTS.map(|(_, words)| {
+            let lines = posted.iter().filter(|line| line.contains(words));
+            lines.filter(|line| states.iter().any(|state| line.starts_with(*state))).count()
+        });
+        Ok(Some(counts).filter(|counts| !counts.contains(&0)))
+    })
+    .await;
+    let counts = told.with_context(|| format!("{states:?} in {posted:#?}"))?;
+    ensure!(counts.iter().all(|count| *count == 1), "{counts:?} of {states:?} in {posted:#?}");
+    Ok(())
 }
 
 async fn every_tool_shows_them(cluster: &mut Cluster) -> anyhow::Result<()> {

@@ -161,3 +161,23 @@ fn gap(coverage: &Coverage) -> Option<Problem> {
     let summary = format!("The message log has {gaps} between {since} and {until}.");
     Some(kinds::LOG_GAP.about("", summary).since(first.since))
 }
+
+#[cfg(test)]
+mod tests {
+    use message_log::Gap;
+
+    use super::*;
+
+    #[test]
+    fn a_log_is_a_problem_if_it_is_behind_or_has_a_gap() {
+        let (since, until) = (Timestamp::UNIX_EPOCH, Timestamp::UNIX_EPOCH + MAX_LOG_LAG);
+        let mut coverage = Coverage { written_until: Some(since), ..Coverage::default() };
+        assert_eq!((lag(&coverage, until), gap(&coverage)), (None, None));
+        assert_eq!(lag(&coverage, until + MAX_LOG_LAG).unwrap().kind, "log_lags");
+        coverage.gaps.push(Gap { since, until });
+        assert_eq!(
+            gap(&coverage).unwrap().summary,
+            "The message log has 1 gap between 1970-01-01 00:00 UTC and 1970-01-01 00:05 UTC."
+        );
+    }
+}

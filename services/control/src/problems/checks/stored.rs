@@ -136,4 +136,35 @@ mod tests {
         webhook.set_state(WebhookState::Disabled, then, ON_REQUEST);
         assert_eq!(kinds(&webhook), ["", ""]);
     }
+
+    #[test]
+    fn a_quota_warns_before_it_refuses() {
+        let tenant: Tenant = "acme".parse().unwrap();
+        let severities = [79, 80, 100].map(|spent| Some(of_quota(&tenant, spent, 100)?.severity));
+        assert_eq!(severities, [None, Some(Severity::Warning), Some(Severity::Critical)]);
+    }
+
+    #[test]
+    fn a_listed_domain_is_its_tenants_problem_and_the_rest_is_the_installations() {
+        let since = Some(api::timestamp_to_wire(Timestamp::UNIX_EPOCH));
+        let listed = |name: &str, tenant: &str| BlocklistResult {
+            name: name.into(),
+            tenant: tenant.into(),
+            listings: vec![Listing { list: "zen".into(), since, ..Listing::default() }],
+            ..BlocklistResult::default()
+        };
+        let clean = BlocklistResult { listings: Vec::new(), ..listed("eu-2", "") };
+        let down =
+            Blocklist { name: "dbl".into(), problem: "no answer".into(), ..Blocklist::default() };
+        let status = BlocklistStatus {
+            lists: vec![down, Blocklist::default()],
+            sources: vec![listed("eu-1", ""), clean],
+            domains: vec![listed("shop.example", "acme")],
+            ..BlocklistStatus::default()
+        };
+        assert_eq!(
+            Vec::from_iter(of_blocklists(&status).iter().map(Problem::id)),
+            ["blocklist_down//dbl", "source_listed//eu-1", "domain_listed/acme/shop.example"]
+        );
+    }
 }
