@@ -35,7 +35,7 @@ config:
   nats: { replicas: 1, ordered_disks: false, lanes: 20 }`
 	tree := configuration(t, mustRender(t, values))
 	text, _ := json.Marshal([]any{tree["ingest"], tree["delivery"], tree["nats"]})
-	for _, want := range []string{`"listen":"127.0.0.1:1"`, `"api_keys":[]`, `"mx_port":0`, `"dns_servers":[]`, `"ehlo_name":""`, `"ordered_disks":false`, `"lanes":20,`} {
+	for _, want := range []string{`"listen":"127.0.0.1:1"`, `"api_keys":[]`, `"mx_port":0`, `"dns_servers":[]`, `"ehlo_name":""`, `"ordered_disks":false`, `"lanes":20,`, `"dane":"off"`} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("%s is not in %s", want, text)
 		}

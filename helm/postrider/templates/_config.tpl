@@ -53,12 +53,13 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 {{- toJson $sources -}}
 {{- end -}}
 
-{{/* A simulator beside each worker plays the recipients' mail servers and their DNS. */}}
+{{/* A simulator beside each worker plays the recipients' mail servers and their DNS, which is not signed. */}}
 {{- define "postrider.config.simulator" -}}
 {{- dict
   "delivery" (dict
     "dns_servers" (list "127.0.0.1:5354")
     "mx_port" 2525
+    "tls" (dict "dane" "off")
     "dialable" (list "127.0.0.0/8")
     "ehlo_name" "mail.postrider.example")
   "ingest" (dict "api_keys" (list (dict "tenant" "trial" "key" "postrider-trial-key")))
