@@ -209,7 +209,7 @@ kinds! {
         "The other sources of its pool take over.",
         "Repair what is named here, or put another source into the pool with `postrider pool set`.");
     SOURCE_BLOCKED = critical("source_blocked", 30,
-        "A well-known provider refuses a source for its reputation, or any providers refuse a quarter of its mail for that.",
+        "A well-known provider refuses a source for its reputation, or, as a warning, other providers refuse a quarter of its mail for that.",
         "That mail waits, and is retried until it expires.",
         "Stop the cause, and ask for removal where the reply says. Meanwhile, send from another source or a relay: `postrider pool set`.");
     SOURCE_LISTED = warning("source_listed", 0,
@@ -221,7 +221,7 @@ kinds! {
         "Mail is not affected, but a new listing would go unnoticed.",
         "Ask through your own resolver (`feedback.blocklists.dns_servers`) or with a paid key, or remove the list.");
     PROVIDER_UNREACHABLE = critical("provider_unreachable", 60,
-        "Connections fail to a well-known provider, or to one for which 100 messages wait.",
+        "Connections fail to a well-known provider. For any other, it is a warning for each tenant with 100 waiting messages.",
         "Its mail waits, and is retried until it expires.",
         "If no provider can be reached, have outgoing port 25 opened, or send through a relay: `postrider relay set`.");
     MAIL_QUARANTINED = warning("mail_quarantined", 0,
@@ -231,11 +231,11 @@ kinds! {
 
     // A tenant's mail.
     MAIL_STUCK = critical("mail_stuck", 15,
-        "Transactional mail has waited 10 minutes for its first attempt.",
+        "Transactional mail has waited 10 minutes for its first attempt. It is a warning if a provider has deferred all such mail for an hour.",
         "Receipts and password resets are late.",
         "See what it waits for with `postrider top --sort oldest`. Submit campaigns as bulk, so that they do not delay it.");
     MAIL_EXPIRES = critical("mail_expires", 30,
-        "Mail has waited half of its lifetime for its first attempt, or expires before its suspension ends.",
+        "Mail has waited half of its lifetime for its first attempt, or expires before its suspension ends. It is a warning if a provider has deferred all of it for that long.",
         "Mail that expires is not sent.",
         "See what it waits for with `postrider top --sort oldest`. End its suspension, or have the limits raised.");
     MAIL_BOUNCES = warning("mail_bounces", 15,
