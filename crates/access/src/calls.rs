@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::slice;
 use std::sync::LazyLock;
 
-use model::Scope::{self, Content, Domains, Erase, Keys, Read, Send, Webhooks};
+use model::Scope::{self, Domains, Erase, Keys, Preview, Read, Send, Support, Webhooks};
 
 use self::Recording::{Always, Frequent, Never};
 use self::Who::{Admin, Anyone, Either, Tenant};
@@ -75,10 +75,10 @@ pub static CALLS: &[Call] = &[
     call("Submission/SubmitBatch",         Tenant(Send),     Never,    "POST /v1/messages/batch",              "send_batch"),
     call("Submission/SubmitStream",        Tenant(Send),     Never,    "POST /v1/messages/stream",             "send_stream"),
     call("Operations/CancelSelected",      Either(Send),     Always,   "POST /v1/messages/cancel",             "cancel_messages"),
-    call("Operations/Retry",               Either(Send),     Always,   "POST /v1/messages/retry",              "retry_messages"),
+    call("Operations/Retry",               Either(Support),  Always,   "POST /v1/messages/retry",              "retry_messages"),
     call("Messages/Get",                   Either(Read),     Never,    "GET /v1/messages/{id}",                "get_message"),
-    call("Messages/Cancel",                Tenant(Send),     Frequent, "POST /v1/messages/{id}/cancel",        "cancel_message"),
-    call("Contents/GetContent",            Either(Content),  Always,   "GET /v1/messages/{id}/content",        "get_message_content"),
+    call("Messages/Cancel",                Tenant(Support),  Frequent, "POST /v1/messages/{id}/cancel",        "cancel_message"),
+    call("Contents/GetContent",            Either(Preview),  Always,   "GET /v1/messages/{id}/content",        "get_message_content"),
     call("Operations/Explain",             Either(Read),     Never,    "GET /v1/messages/{id}/explain",        "explain_message"),
     call("Messages/Watch",                 Either(Read),     Frequent, "GET /v1/events",                       "watch_events"),
 
@@ -124,7 +124,7 @@ pub static CALLS: &[Call] = &[
     call("Suppressions/Add",               Either(Send),     Frequent, "POST /v1/suppressions",                "add_suppression"),
     call("Suppressions/Import",            Either(Send),     Always,   "POST /v1/suppressions/import",         "import_suppressions"),
     call("Suppressions/Why",               Either(Read),     Never,    "GET /v1/suppressions/{recipient}",     "get_suppression"),
-    call("Suppressions/Remove",            Either(Send),     Frequent, "DELETE /v1/suppressions/{recipient}",  "remove_suppression"),
+    call("Suppressions/Remove",            Either(Support),  Frequent, "DELETE /v1/suppressions/{recipient}",  "remove_suppression"),
 
     call("Admin/ListDomains",              Either(Read),     Never,    "GET /v1/domains",                      "list_domains"),
     call("Admin/AddDomain",                Either(Domains),  Always,   "POST /v1/domains",                     "add_domain"),

@@ -135,6 +135,9 @@ pub fn key_scope_to_wire(scope: Scope) -> v1::Scope {
         Scope::Webhooks => v1::Scope::Webhooks,
         Scope::Content => v1::Scope::Content,
         Scope::Erase => v1::Scope::Erase,
+        Scope::Support => v1::Scope::Support,
+        Scope::Preview => v1::Scope::Preview,
+        Scope::People => v1::Scope::People,
     }
 }
 
@@ -149,6 +152,9 @@ pub fn key_scope_from_wire(number: i32) -> Option<Scope> {
         v1::Scope::Webhooks => Some(Scope::Webhooks),
         v1::Scope::Content => Some(Scope::Content),
         v1::Scope::Erase => Some(Scope::Erase),
+        v1::Scope::Support => Some(Scope::Support),
+        v1::Scope::Preview => Some(Scope::Preview),
+        v1::Scope::People => Some(Scope::People),
     }
 }
 

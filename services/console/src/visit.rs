@@ -124,7 +124,9 @@ impl Visit {
     }
 
     pub(crate) fn may(&self, scope: Scope) -> bool {
-        self.caller.is_admin || self.caller.scopes().any(|has| has == scope)
+        let wanted = api::key_scope_from_wire(scope.into());
+        let mut own = self.caller.scopes.iter().filter_map(|own| api::key_scope_from_wire(*own));
+        self.caller.is_admin || wanted.is_some_and(|wanted| own.any(|own| own.includes(wanted)))
     }
 
     /// All values of a field of the path, the form or the query.

@@ -103,7 +103,7 @@ impl KeyRing {
         if !key.is_allowed_from(client) {
             return Err(ApiKeyError::Network(client));
         }
-        match scopes.iter().find(|scope| !key.scopes.contains(scope)) {
+        match scopes.iter().find(|scope| !key.has(**scope)) {
             Some(missing) => Err(ApiKeyError::Scope(*missing)),
             None => Ok(key),
         }

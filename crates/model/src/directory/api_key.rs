@@ -49,6 +49,11 @@ impl ApiKey {
         }
     }
 
+    /// Whether it has `scope`, or a scope that includes it.
+    pub fn has(&self, scope: Scope) -> bool {
+        self.scopes.iter().any(|own| own.includes(scope))
+    }
+
     /// Whether it may be used from `client`.
     pub fn is_allowed_from(&self, client: IpAddr) -> bool {
         let client = client.to_canonical();
@@ -62,7 +67,7 @@ impl ApiKey {
 
     /// Checks whether this key may create, change or revoke `other`: only if `other` allows no more than this key.
     pub fn may_manage(&self, other: &Self) -> Result<(), EscalationError> {
-        if let Some(scope) = other.scopes.difference(&self.scopes).next() {
+        if let Some(scope) = other.scopes.iter().find(|scope| !self.has(**scope)) {
             return Err(EscalationError::Scope(*scope));
         }
         let is_within = |network| self.networks.iter().any(|own| own.contains(network));
@@ -159,11 +164,17 @@ pub enum Scope {
     Content,
     /// Erase recipients from the tenant's data.
     Erase,
+    /// Cancel, retry or repeat a message, and lift suppressions. Part of [`Self::Send`].
+    Support,
+    /// Read the content of messages. Part of [`Self::Content`].
+    Preview,
+    /// Grant and remove roles in the tenant.
+    People,
 }
 
 impl Scope {
     /// All of them.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 10] = [
         Self::Send,
         Self::Read,
         Self::Domains,
@@ -171,7 +182,16 @@ impl Scope {
         Self::Webhooks,
         Self::Content,
         Self::Erase,
+        Self::Support,
+        Self::Preview,
+        Self::People,
     ];
+
+    /// Whether it allows all that `other` does.
+    pub fn includes(self, other: Self) -> bool {
+        self == other
+            || matches!((self, other), (Self::Send, Self::Support) | (Self::Content, Self::Preview))
+    }
 
     /// Its name, as people write it.
     pub fn as_str(self) -> &'static str {
@@ -183,6 +203,9 @@ impl Scope {
             Self::Webhooks => "webhooks",
             Self::Content => "content",
             Self::Erase => "erase",
+            Self::Support => "support",
+            Self::Preview => "preview",
+            Self::People => "people",
         }
     }
 }
@@ -196,7 +219,7 @@ impl fmt::Display for Scope {
 /// Not the name of a scope.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is not a scope; the scopes are send, read, domains, keys, webhooks, content and erase"
+    "{0:?} is not a scope; the scopes are send, read, domains, keys, webhooks, content, erase, support, preview and people"
 )]
 pub struct ScopeError(String);
 
@@ -269,6 +292,16 @@ mod tests {
             assert_eq!(own.may_manage(&longer), Err(EscalationError::Expiry(second(100))));
         }
         assert_eq!(key().may_manage(&key()), Ok(()));
+    }
+
+    #[test]
+    fn a_wide_scope_includes_its_part() {
+        let with = |scope| ApiKey { scopes: [scope].into(), ..key() };
+        for (wide, part) in [(Scope::Send, Scope::Support), (Scope::Content, Scope::Preview)] {
+            assert!(with(wide).has(part) && !with(part).has(wide));
+            assert_eq!(with(wide).may_manage(&with(part)), Ok(()));
+        }
+        assert!(!with(Scope::Send).has(Scope::Preview));
     }
 
     #[test]

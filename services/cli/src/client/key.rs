@@ -80,8 +80,10 @@ struct OwnerArgs {
     common: CommonArgs,
 }
 
-const SCOPES: [&str; Scope::ALL.len()] =
-    ["send", "read", "domains", "keys", "webhooks", "content", "erase"];
+const SCOPES: [&str; Scope::ALL.len()] = [
+    "send", "read", "domains", "keys", "webhooks", "content", "erase", "support", "preview",
+    "people",
+];
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
 pub(crate) async fn run(args: &KeyArgs) -> anyhow::Result<ExitCode> {

@@ -11,14 +11,17 @@ use crate::view::{
 };
 use crate::visit::Visit;
 
-const SCOPES: [(Scope, &str); 7] = [
+const SCOPES: [(Scope, &str); 10] = [
     (Scope::Send, "Send, suspend and cancel mail, and change suppressions."),
     (Scope::Read, "See messages, statistics and settings."),
     (Scope::Domains, "Manage domains and tracking."),
     (Scope::Webhooks, "Manage webhooks."),
     (Scope::Keys, "Create and revoke API keys."),
-    (Scope::Content, "Read the content of messages."),
+    (Scope::Content, "Read the content of messages, and choose whether it is kept."),
     (Scope::Erase, "Erase recipients."),
+    (Scope::Support, "Only cancel, retry or repeat a message, and lift suppressions."),
+    (Scope::Preview, "Only read the content of messages."),
+    (Scope::People, "Grant and remove roles."),
 ];
 
 pub(crate) async fn list(visit: Visit) -> Outcome {

@@ -93,7 +93,7 @@ async fn explain(visit: &Visit, job: &JobStatus) -> Option<Html> {
     let domain = job.recipient.rsplit('@').next().unwrap_or_default();
     let selection =
         Selection { tenant: visit.tenant.clone(), domain: domain.into(), ..Default::default() };
-    let retry = (why.cause() == Cause::Retry && visit.may(Scope::Send))
+    let retry = (why.cause() == Cause::Retry && visit.may(Scope::Support))
         .then(|| queue::retry_button(visit, &selection, &format!("Retry all mail to {domain}")));
     let text = html!(r#"{}<div class="actions">{}</div>"#, facts, Html::all(retry));
     Some(notice(tone, "Why it waits", text))
@@ -165,7 +165,7 @@ fn cancel_dialog(visit: &Visit) -> Option<Html> {
     let action = visit.url("/messages").segment(&visit.text("id")).segment("cancel");
     let form = Form::new(action, "Cancel message")
         .about("It will not be sent. A copy that is being sent right now may still arrive.");
-    let is_allowed = visit.may(Scope::Send) && !visit.caller.is_admin;
+    let is_allowed = visit.may(Scope::Support) && !visit.caller.is_admin;
     is_allowed.then(|| form.dialog("Cancel message", Look::Danger))
 }
 

@@ -179,7 +179,7 @@ fn lift_dialog(visit: &Visit, address: &str, suppression: &Suppression) -> Html 
         .hidden("scope", &suppression.scope.to_string())
         .hidden("list", &suppression.list)
         .hidden("reason", &suppression.reason.to_string());
-    Html::all(visit.may(Scope::Send).then(|| form.dialog("Lift", Look::Plain)))
+    Html::all(visit.may(Scope::Support).then(|| form.dialog("Lift", Look::Plain)))
 }
 
 pub(crate) async fn lift(visit: Visit) -> Outcome {
