@@ -77,7 +77,9 @@ pub static CALLS: &[Call] = &[
     call("Operations/CancelSelected",      Either(Send),     Always,   "POST /v1/messages/cancel",             "cancel_messages"),
     call("Operations/Retry",               Either(Support),  Always,   "POST /v1/messages/retry",              "retry_messages"),
     call("Messages/Get",                   Either(Read),     Never,    "GET /v1/messages/{id}",                "get_message"),
-    call("Messages/Cancel",                Tenant(Support),  Frequent, "POST /v1/messages/{id}/cancel",        "cancel_message"),
+    call("Messages/Cancel",                Either(Support),  Frequent, "POST /v1/messages/{id}/cancel",        "cancel_message"),
+    call("Operations/RetryMessage",        Either(Support),  Frequent, "POST /v1/messages/{id}/retry",         "retry_message"),
+    call("Submission/Resend",              Either(Support),  Always,   "POST /v1/messages/{id}/resend",        "resend_message"),
     call("Contents/GetContent",            Either(Preview),  Always,   "GET /v1/messages/{id}/content",        "get_message_content"),
     call("Operations/Explain",             Either(Read),     Never,    "GET /v1/messages/{id}/explain",        "explain_message"),
     call("Messages/Watch",                 Either(Read),     Frequent, "GET /v1/events",                       "watch_events"),
@@ -85,6 +87,7 @@ pub static CALLS: &[Call] = &[
     call("Log/Search",                     Either(Read),     Frequent, "GET /v1/log",                          "search_log"),
     call("Log/ListEvents",                 Either(Read),     Frequent, "GET /v1/log/events",                   "list_events"),
     call("Log/Statistics",                 Either(Read),     Never,    "GET /v1/statistics",                   "get_statistics"),
+    call("Log/GetCampaignActivity",        Either(Read),     Never,    "GET /v1/statistics/campaign",          "get_campaign_activity"),
     call("Log/GetUsage",                   Either(Read),     Never,    "GET /v1/usage",                        "get_usage"),
 
     call("Problems/ListProblems",          Either(Read),     Never,    "GET /v1/problems",                     "list_problems"),

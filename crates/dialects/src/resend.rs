@@ -119,7 +119,7 @@ fn batch(mut messages: Vec<SubmitRequest>, key: Option<&str>) -> SubmitBatchRequ
 }
 
 fn cancel(id: String) -> Call {
-    let request = CancelRequest { id: id.clone() };
+    let request = CancelRequest { id: id.clone(), tenant: String::new() };
     Call::of("/postrider.v1.Messages/Cancel", request, move |cancelled: CancelResponse| {
         match cancelled.cancelling_job_ids.is_empty() {
             true => {

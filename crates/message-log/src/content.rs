@@ -10,16 +10,16 @@ use crate::{LogError, MessageLog};
 
 /// An array of arrays must be rectangular, so the keys of a message travel as one literal.
 const INSERT: &str = "
-    INSERT INTO content (tenant, message_id, accepted_at, kept_from, size_bytes, recipient_keys, raw)
-    SELECT $1, id, accepted_at, kept_from, size, keys::bigint[], raw
-    FROM unnest($2::uuid[], $3::timestamptz[], $4::timestamptz[], $5::bigint[], $6::text[], $7::bytea[])
-      AS new (id, accepted_at, kept_from, size, keys, raw)
+    INSERT INTO content (tenant, message_id, accepted_at, kept_from, size_bytes, recipient_keys, raw, options)
+    SELECT $1, id, accepted_at, kept_from, size, keys::bigint[], raw, options
+    FROM unnest($2::uuid[], $3::timestamptz[], $4::timestamptz[], $5::bigint[], $6::text[], $7::bytea[], $8::bytea[])
+      AS new (id, accepted_at, kept_from, size, keys, raw, options)
     ON CONFLICT DO NOTHING";
 /// Content waits while the log is full, and while much of it has come since the writer last checked the size.
 const HAS_ROOM: &str = "
     SELECT bytes < $1 AND NOT EXISTS (SELECT FROM table_bytes WHERE name = 'content' AND added > $1 / 32) FROM progress";
 const SELECT: &str = "
-    SELECT message_id, accepted_at, kept_from, size_bytes, recipient_keys, raw FROM content
+    SELECT message_id, accepted_at, kept_from, size_bytes, recipient_keys, raw, options FROM content
     WHERE tenant = $1 AND kept_from > $3
       AND message_id = coalesce((SELECT message FROM mail WHERE job = $2 AND tenant = $1 LIMIT 1), $2)";
 /// Deletes few enough rows to end within the time limit of a statement.
@@ -43,6 +43,8 @@ pub struct Content {
     pub recipients: Vec<RecipientKey>,
     /// The message (RFC 5322), or its beginning.
     pub raw: Vec<u8>,
+    /// How it was sent, in the caller's encoding.
+    pub options: Vec<u8>,
 }
 
 impl MessageLog {
@@ -58,13 +60,14 @@ impl MessageLog {
         let sizes = column(all, |one| i64::from(one.size));
         let keys = column(all, |one| array_literal(&one.recipients));
         let raw = column(all, |one| one.raw.as_slice());
+        let options = column(all, |one| one.options.as_slice());
         let (client, tenant) = (self.client().await?, tenant.as_str());
         let limit = self.settings.limit();
         if !client.query_one(HAS_ROOM, &[&limit]).await?.try_get::<_, bool>(0)? {
             return Err(LogError::Busy);
         }
         client
-            .execute(INSERT, &[&tenant, &ids, &accepted, &kept_from, &sizes, &keys, &raw])
+            .execute(INSERT, &[&tenant, &ids, &accepted, &kept_from, &sizes, &keys, &raw, &options])
             .await?;
         Ok(())
     }
@@ -123,5 +126,6 @@ fn read(row: &Row) -> Result<Content, LogError> {
         size: u32::try_from(row.try_get::<_, i64>(3)?).unwrap_or(u32::MAX),
         recipients: keys.map(key).collect(),
         raw: row.try_get(5)?,
+        options: row.try_get(6)?,
     })
 }

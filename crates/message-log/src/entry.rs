@@ -31,6 +31,8 @@ pub struct Entry {
     pub source: String,
     /// What the recipient did.
     pub reaction: Option<Reaction>,
+    /// The target of a person's click. Empty for other events.
+    pub link: String,
     /// The rest of the event, which is returned as it is.
     pub payload: Vec<u8>,
 }
@@ -65,7 +67,9 @@ impl Entry {
     pub(crate) fn make_storable(&mut self) {
         self.at = storable(self.at);
         let (id, class) = (&mut self.id, &mut self.bounce_class);
-        [id, class, &mut self.provider, &mut self.source].into_iter().for_each(make_clean);
+        [id, class, &mut self.provider, &mut self.source, &mut self.link]
+            .into_iter()
+            .for_each(make_clean);
         let Some(details) = &mut self.details else {
             return;
         };

@@ -22,7 +22,7 @@ const BLANK_MAIL: &str = "
       JOIN mail ON recipient_key = key AND accepted_at <= at
       WHERE tenant = $1 AND recipient_key = ANY ($2) AND recipient <> '' LIMIT $4
     ), events AS (
-      UPDATE event SET payload = '' FROM found WHERE (event.job, event.day, event.tenant) = (found.job, found.day, $1)
+      UPDATE event SET payload = '', link = '' FROM found WHERE (event.job, event.day, event.tenant) = (found.job, found.day, $1)
     )
     UPDATE mail SET recipient = '', recipient_key = 0, subject = '', from_address = '', header_message_id = '', tags = '{}',
                     original_recipient = ''

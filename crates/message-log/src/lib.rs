@@ -3,11 +3,12 @@
 //! Owns all SQL, and migrates the schema itself. One process at a time is the [`Writer`]. Any number of processes
 //! [search](MessageLog::search) and read [statistics](MessageLog::statistics). It does not look into events' payloads.
 //!
-//! Invariants: the counts are the sum over the rows, so an event that is written again changes nothing. Every query for
-//! mail names its tenant. No input stops a writer. The tables stay within a limit in bytes (ADR 67).
+//! Invariants: the counts are the sum over the rows, so an event that is written again changes nothing. Only the
+//! administrator's queries name no tenant. No input stops a writer. The tables stay within a limit in bytes (ADR 67).
 
 mod audit;
 mod backup;
+mod campaign;
 mod content;
 mod coverage;
 mod database;
@@ -27,6 +28,7 @@ mod write;
 
 pub use audit::{AuditPage, AuditRecord, AuditSearch};
 pub use backup::{Dump, Restore, Rows};
+pub use campaign::{Activity, ActivityHour, CampaignStart};
 pub use content::Content;
 pub use coverage::{Coverage, Gap};
 pub use database::{Database, MessageLog, Settings};

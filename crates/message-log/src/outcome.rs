@@ -169,6 +169,7 @@ mod tests {
             provider: source.to_owned(),
             source: source.to_owned(),
             reaction,
+            link: String::new(),
             payload: Vec::new(),
         }
     }

@@ -48,7 +48,7 @@ CREATE TABLE mail (
   opens integer NOT NULL,
   clicks integer NOT NULL,
   bytes integer GENERATED ALWAYS AS (
-    500 + 5 * octet_length(tenant) + 2 * octet_length(campaign) + 9 * octet_length(
+    530 + 6 * octet_length(tenant) + 2 * octet_length(campaign) + octet_length(recipient) + 9 * octet_length(
       recipient || from_domain || list || tags::text || from_address || subject || header_message_id || api_key
       || original_recipient || state_event || bounce_class || provider || source
     ) / 8
@@ -57,6 +57,8 @@ CREATE TABLE mail (
 ) PARTITION BY RANGE (day);
 CREATE INDEX ON mail (message);
 CREATE INDEX ON mail (recipient_key, accepted_at);
+-- Finds addresses by their beginning.
+CREATE INDEX ON mail ((lower(recipient)) COLLATE "C", tenant);
 CREATE INDEX ON mail (hashtext(header_message_id)) WHERE header_message_id <> '';
 CREATE INDEX ON mail (tenant, accepted_at) WHERE recipient <> '';
 CREATE INDEX ON mail (tenant, campaign, accepted_at) WHERE recipient <> '' AND campaign <> '';
@@ -73,8 +75,11 @@ CREATE TABLE event (
   id text COLLATE "C" NOT NULL,
   at timestamptz NOT NULL,
   payload bytea NOT NULL,
+  -- 'opened' or 'clicked' if a person did that, and the target of a click.
+  reaction text NOT NULL,
+  link text NOT NULL,
   bytes integer GENERATED ALWAYS AS (
-    160 + 4 * octet_length(tenant || id) + 9 * octet_length(payload) / 8
+    160 + 4 * octet_length(tenant || id) + 9 * (octet_length(payload) + octet_length(link)) / 8
   ) STORED,
   PRIMARY KEY (job, id, tenant, day)
 ) PARTITION BY RANGE (day);
@@ -150,8 +155,9 @@ CREATE TABLE content (
   -- Erasing one of these recipients removes the row.
   recipient_keys bigint[] NOT NULL,
   raw bytea NOT NULL,
+  options bytea NOT NULL,
   bytes integer GENERATED ALWAYS AS (
-    300 + 4 * octet_length(tenant) + 48 * cardinality(recipient_keys) + 17 * octet_length(raw) / 16
+    300 + 4 * octet_length(tenant) + 48 * cardinality(recipient_keys) + 17 * octet_length(raw) / 16 + octet_length(options)
   ) STORED,
   PRIMARY KEY (tenant, message_id)
 );

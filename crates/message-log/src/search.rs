@@ -13,6 +13,9 @@ use crate::mail::{COLUMNS, Columns, job_uuid, key_number};
 use crate::text::{clean, day_of, storable};
 use crate::{Coverage, Filter, LogError, Mail, MessageLog};
 
+/// A shorter beginning of an address is so common that the newest mail has it, too.
+const SELECTIVE_PREFIX_CHARS: usize = 3;
+
 /// What to find. All fields must match, and `None` matches all mail.
 #[derive(Debug, Clone, Default)]
 pub struct Search {
@@ -22,6 +25,10 @@ pub struct Search {
     pub until: Option<Timestamp>,
     /// The recipient.
     pub recipient: Option<Recipient>,
+    /// The beginning of the recipient's address, in any case.
+    pub recipient_prefix: Option<String>,
+    /// The id of a message or of a job.
+    pub id: Option<MessageId>,
     /// The address in From, in any case.
     pub from: Option<String>,
     /// A part of the subject, in any case.
@@ -107,8 +114,12 @@ pub struct Found {
 }
 
 impl MessageLog {
-    /// Finds mail of `tenant`.
-    pub async fn search(&self, tenant: &Tenant, search: &Search) -> Result<Found, LogError> {
+    /// Finds mail of `tenant`, or of all tenants.
+    pub async fn search(
+        &self,
+        tenant: Option<&Tenant>,
+        search: &Search,
+    ) -> Result<Found, LogError> {
         let conditions = search.conditions(tenant);
         let (sql, limit) = (&conditions.sql, search.limit);
         let query = format!(
@@ -117,10 +128,10 @@ impl MessageLog {
              FROM (SELECT {COLUMNS} FROM mail WHERE {sql} ORDER BY accepted_at DESC, job DESC LIMIT {limit}) found
              ORDER BY accepted_at DESC, job DESC"
         );
-        self.read(Some(tenant), async |client| {
+        self.read(tenant, async |client| {
             let client: &tokio_postgres::Client = &client;
             // First the coverage, so that the results have at least what it promises.
-            let coverage = self.coverage(client, Some(tenant), search.since, search.until).await?;
+            let coverage = self.coverage(client, tenant, search.since, search.until).await?;
             let mut mail = Vec::new();
             for row in client.query(&query, &conditions.values()).await? {
                 let mut columns = Columns::of(&row);
@@ -224,9 +235,9 @@ impl MessageLog {
 }
 
 impl Search {
-    pub(crate) fn conditions(&self, tenant: &Tenant) -> Conditions {
+    pub(crate) fn conditions(&self, tenant: Option<&Tenant>) -> Conditions {
         let mut all = Conditions::of(&self.filter);
-        all.add_text("tenant = ?", Some(tenant.as_str()));
+        all.add_text("tenant = ?", tenant.map(Tenant::as_str));
         let since = self.since.map(storable);
         all.add("day >= ?", since.map(day_of));
         all.add("accepted_at >= ?", since);
@@ -255,8 +266,8 @@ impl Search {
         all
     }
 
-    /// The indexes by time cover only rows with a recipient. A search by address or Message-ID finds no other rows, and
-    /// does not say so. Then the planner cannot prefer those indexes to the right one.
+    /// The indexes by time cover only rows with a recipient. A search by address, by its beginning or by Message-ID finds
+    /// no other rows, and does not say so. Then the planner cannot prefer those indexes to the right one.
     fn choose_index(&self, all: &mut Conditions) {
         let key = match self.recipient {
             Some(Recipient::Key(key)) => Some(key_number(key)),
@@ -267,7 +278,13 @@ impl Search {
             "header_message_id <> '' AND hashtext(header_message_id) = hashtext(?) AND header_message_id = ?",
             self.header_message_id.as_deref(),
         );
-        if key.is_none() && self.header_message_id.is_none() {
+        all.add("(message = ? OR job = ?)", self.id.map(|id| Uuid::from_bytes(*id.as_bytes())));
+        let prefix = self.recipient_prefix.as_deref();
+        // No character sorts after U+10FFFF.
+        let begins = r#"lower(recipient) COLLATE "C" >= lower(?) AND lower(recipient) COLLATE "C" < lower(?) || chr(1114111)"#;
+        all.add_text(begins, prefix);
+        let is_selective = prefix.is_some_and(|it| it.chars().count() >= SELECTIVE_PREFIX_CHARS);
+        if key.is_none() && self.header_message_id.is_none() && !is_selective {
             all.and("recipient <> ''");
         }
     }

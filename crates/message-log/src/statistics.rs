@@ -1,15 +1,20 @@
 //! Adds up the counts.
 
+mod days;
+
 use std::collections::BTreeMap;
 
+use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use model::{Provider, Tenant};
 use tokio_postgres::{IsolationLevel, Row, Transaction};
 
+use self::days::{Days, same_date_in_utc};
+use crate::campaign;
 use crate::filter::Conditions;
 use crate::mail::Columns;
 use crate::text::{DAY, HOUR, start_of, storable};
-use crate::{Coverage, Filter, LogError, MessageLog, State};
+use crate::{CampaignStart, Coverage, Filter, LogError, MessageLog, State};
 
 /// What to count.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +25,8 @@ pub struct Statistics {
     pub until: Timestamp,
     /// The length of the periods. `None`: one period.
     pub interval: Option<Interval>,
+    /// The zone of the days. `None`: UTC.
+    pub zone: Option<TimeZone>,
     /// What to group by.
     pub dimensions: Vec<Dimension>,
     /// The mail to count.
@@ -28,7 +35,7 @@ pub struct Statistics {
     pub limit: usize,
 }
 
-/// The length of a period, in UTC.
+/// The length of a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Interval {
     /// An hour.
@@ -84,6 +91,10 @@ pub struct Group {
     pub first_hour: Timestamp,
     /// The last hour with mail.
     pub last_hour: Timestamp,
+    /// The first message of its campaign, if groups are campaigns without a period.
+    pub campaign_start: Option<CampaignStart>,
+    /// The first of the tenants that have mail in it.
+    tenant: String,
     /// Its recipients.
     pub counts: Counts,
 }
@@ -164,15 +175,17 @@ impl MessageLog {
             let since = asked.since.map(|since| start_of(since, HOUR));
             let coverage = self.coverage(&snapshot, tenant, since, Some(asked.until)).await?;
             let asked = asked.rounded(coverage.retained_since);
+            let days = asked.days(&snapshot, coverage.retained_since).await?;
             // The planner does not know today's series yet, and would read the counts once for each of them.
             let by_hash = "SET LOCAL enable_nestloop = off";
             snapshot.batch_execute(by_hash).await?;
-            let (mut groups, mut total) = asked.groups(&snapshot, tenant).await?;
+            let (mut groups, mut total) = asked.groups(&snapshot, tenant, days).await?;
             let is_truncated = groups.len() > asked.limit;
             if is_truncated {
-                (_, total) = asked.ungrouped().groups(&snapshot, tenant).await?;
+                (_, total) = asked.ungrouped().groups(&snapshot, tenant, None).await?;
             }
             groups.truncate(asked.limit);
+            asked.add_campaign_starts(&snapshot, &mut groups).await?;
             Ok(Table {
                 groups,
                 is_truncated,
@@ -189,14 +202,48 @@ impl MessageLog {
 impl Statistics {
     /// Widens the time range to whole hours, or to whole days before `hourly_since`.
     fn rounded(&self, hourly_since: Timestamp) -> Self {
-        let step = |time| if time < hourly_since { DAY } else { HOUR };
-        let until = storable(self.until);
-        let almost = SignedDuration::from_secs(step(until)) - SignedDuration::from_micros(1);
-        Self {
-            since: self.since.map(|since| start_of(since, step(since))),
-            until: start_of(until + almost, step(until)),
-            ..self.clone()
+        let zone = self.zone.clone().unwrap_or(TimeZone::UTC);
+        let start = |time: Timestamp| match time < hourly_since {
+            true => same_date_in_utc(storable(time), &zone),
+            false => start_of(time, HOUR),
+        };
+        let last = storable(self.until) - SignedDuration::from_micros(1);
+        let step = if last < hourly_since { DAY } else { HOUR };
+        let until = start(last) + SignedDuration::from_secs(step);
+        Self { since: self.since.map(start), until, ..self.clone() }
+    }
+
+    /// The days that have counts, if they are asked for in a zone.
+    async fn days(
+        &self,
+        snapshot: &Transaction<'_>,
+        hourly_since: Timestamp,
+    ) -> Result<Option<Days>, LogError> {
+        let (Some(zone), Some(Interval::Day)) = (&self.zone, self.interval) else {
+            return Ok(None);
+        };
+        let ends = "SELECT coalesce(min(hour), now()), coalesce(max(hour), now()) FROM counts";
+        let ends = snapshot.query_one(ends, &[]).await?;
+        Ok(Some(Days::new(zone, ends.try_get(0)?, ends.try_get(1)?, hourly_since)))
+    }
+
+    async fn add_campaign_starts(
+        &self,
+        snapshot: &Transaction<'_>,
+        groups: &mut [Group],
+    ) -> Result<(), LogError> {
+        let place = self.dimensions.iter().position(|it| *it == Dimension::Campaign);
+        let (Some(place), None) = (place, self.interval) else {
+            return Ok(());
+        };
+        snapshot.batch_execute("SET LOCAL enable_nestloop = on").await?;
+        let (tenants, names): (Vec<String>, Vec<String>) =
+            groups.iter().map(|group| (group.tenant.clone(), group.values[place].clone())).unzip();
+        let starts = campaign::starts(snapshot, tenants, names).await?;
+        for (group, start) in groups.iter_mut().zip(starts) {
+            group.campaign_start = start;
         }
+        Ok(())
     }
 
     fn ungrouped(&self) -> Self {
@@ -208,6 +255,7 @@ impl Statistics {
         &self,
         snapshot: &Transaction<'_>,
         tenant: Option<&Tenant>,
+        days: Option<Days>,
     ) -> Result<(Vec<Group>, Counts), LogError> {
         let mut conditions = Conditions::of(&self.filter);
         conditions.add_text("counts.tenant = ?", tenant.map(Tenant::as_str));
@@ -223,20 +271,31 @@ impl Statistics {
             Dimension::Tag(name) => conditions.tag(name),
         });
         let values = Vec::from_iter(values).join(", ");
-        let (period, order) = match self.interval {
-            None => ("NULL::timestamptz", "last_hour DESC"),
-            Some(Interval::Hour) => ("hour", "period"),
-            Some(Interval::Day) => ("day::timestamptz", "period"),
+        let (period, order) = match (self.interval, days) {
+            (None, _) => ("NULL::timestamptz".to_owned(), "last_hour DESC"),
+            (Some(Interval::Hour), _) => ("hour".to_owned(), "period"),
+            (Some(Interval::Day), None) => ("day::timestamptz".to_owned(), "period"),
+            (Some(Interval::Day), Some(Days { midnights, cuts })) => {
+                let (midnights, cuts) =
+                    (conditions.parameter(midnights), conditions.parameter(cuts));
+                (
+                    format!(
+                        "({midnights}::timestamptz[])[width_bucket(hour, {cuts}::timestamptz[])]"
+                    ),
+                    "period",
+                )
+            }
         };
         let (sql, limit) = (&conditions.sql, self.limit + 1);
         let states = State::ALL.map(State::as_str).join(",");
         let silent = Provider::WITHOUT_FEEDBACK.join(",");
         let query = format!(
             "SELECT period, labels, min(first), max(last) AS last_hour, array_agg(measure), array_agg(detail),
-                    array_agg(amount), array_agg(silent)
+                    array_agg(amount), array_agg(silent), min(of_tenant)
              FROM (
                SELECT {period} AS period, ARRAY[{values}]::text[] COLLATE \"C\" AS labels, measure, detail,
-                      min(hour) AS first, max(hour) AS last, sum(recipients)::bigint AS amount,
+                      min(hour) AS first, max(hour) AS last, min(counts.tenant) AS of_tenant,
+                      sum(recipients)::bigint AS amount,
                       coalesce(sum(recipients) FILTER (WHERE provider = ANY('{{{silent}}}')), 0)::bigint AS silent
                FROM counts JOIN series ON (series.tenant, day, id) = (counts.tenant, hour::date, counts.series)
                WHERE {sql} GROUP BY 1, 2, 3, 4 HAVING sum(recipients) > 0
@@ -260,10 +319,13 @@ fn group(row: &Row, total: &mut Counts) -> Result<Group, LogError> {
         values: columns.take()?,
         first_hour: columns.take()?,
         last_hour: columns.take()?,
+        campaign_start: None,
+        tenant: String::new(),
         counts: Counts::default(),
     };
     let (measures, details): (Vec<&str>, Vec<&str>) = (columns.take()?, columns.take()?);
     let (amounts, silent): (Vec<i64>, Vec<i64>) = (columns.take()?, columns.take()?);
+    group.tenant = columns.take()?;
     let amounts = amounts.into_iter().zip(silent);
     for ((measure, detail), (amount, silent)) in measures.into_iter().zip(details).zip(amounts) {
         for counts in [&mut group.counts, &mut *total] {

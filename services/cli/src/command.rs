@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use crate::client::flow::{limit, problems, suspend, tls, top};
 use crate::client::log::{self, stats, usage};
-use crate::client::message::{cancel, content, send, status, why};
+use crate::client::message::{cancel, content, resend, send, status, why};
 use crate::client::privacy::{audit, erase, whoami};
 use crate::client::reputation::{self, guard};
 use crate::client::sources::{pool, relay, source};
@@ -18,7 +18,10 @@ use crate::{classify, load, verify};
 /// The commands by their headings, in the order of `postrider --help`. The binary adds its own headings, and puts `load`,
 /// `verify` and `classify` beside its other tools for tests.
 pub const GROUPS: &[(&str, &[&str])] = &[
-    ("Send messages", &["send", "status", "content", "events", "webhook", "tracking", "cancel"]),
+    (
+        "Send messages",
+        &["send", "status", "content", "events", "webhook", "tracking", "cancel", "resend"],
+    ),
     ("Look at past mail", &["log", "stats", "usage"]),
     (
         "Watch and control the queue",
@@ -53,6 +56,8 @@ pub enum Command {
     Content(content::ContentArgs),
     /// Cancel mail that is not sent yet. Select a message, one recipient's job, a campaign, or a tenant's mail.
     Cancel(cancel::CancelArgs),
+    /// Send a message again to the same recipient, if its content was kept.
+    Resend(resend::ResendArgs),
     /// Manage sending domains and their DNS records.
     Domain(domain::DomainArgs),
     /// Manage the addresses that get no mail.
@@ -91,8 +96,8 @@ pub enum Command {
     Suspend(Box<suspend::SuspendArgs>),
     /// Release suspended mail.
     Resume(suspend::ResumeArgs),
-    /// Retry deferred mail now. The limits still apply. Scheduled and suspended mail stays as it is.
-    Retry(suspend::MailArgs),
+    /// Retry a deferred message now, or all selected mail. The limits still apply. Scheduled and suspended mail stays as it is.
+    Retry(suspend::RetryArgs),
     /// Show and change how fast mail goes to each provider.
     Limit(Box<limit::LimitArgs>),
     /// Exempt recipients' domains from their own DANE records and MTA-STS policies.
@@ -122,6 +127,7 @@ impl Command {
             Self::Usage(args) => usage::run(args).await,
             Self::Content(args) => content::run(args).await,
             Self::Cancel(args) => cancel::run(args).await,
+            Self::Resend(args) => resend::run(args).await,
             Self::Domain(args) => domain::run(args).await,
             Self::Suppression(args) => suppression::run(args).await,
             Self::Tenant(args) => tenant::run(args).await,

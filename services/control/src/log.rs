@@ -12,10 +12,11 @@ use access::caller::Caller;
 use access::refusal::violations;
 use api::v1::log_server::Log;
 use api::v1::{
-    GetUsageRequest, ListEventsRequest, ListEventsResponse, SearchRequest, SearchResponse,
-    StatisticsRequest, StatisticsResponse, Usage,
+    CampaignActivity, GetCampaignActivityRequest, GetUsageRequest, ListEventsRequest,
+    ListEventsResponse, SearchRequest, SearchResponse, StatisticsRequest, StatisticsResponse,
+    Usage,
 };
-use message_log::{LogError, MessageLog};
+use message_log::{LogError, Mail, MessageLog};
 use model::day_number;
 use model::{DirectoryRecord, JobDetails, Tenant, TenantRecord, Timestamp};
 use records::Erasures;
@@ -27,6 +28,8 @@ pub(super) use self::requests::{page_token, place, range, size};
 use crate::tenants::Tenants;
 
 const BUSY_RETRY: Duration = Duration::from_secs(5);
+/// The pace of a campaign is that of this time.
+const PACE_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// The service `postrider.v1.Log`.
 pub(crate) struct LogService {
@@ -43,19 +46,22 @@ impl Log for LogService {
         &self,
         request: Request<SearchRequest>,
     ) -> Result<Response<SearchResponse>, Status> {
-        let tenant = self.tenant(&request, &request.get_ref().tenant)?;
+        let tenant = self.tenant_or_all(&request, &request.get_ref().tenant)?;
         let log = self.log.as_ref().ok_or_else(no_database)?;
         let mut search = requests::search(request.into_inner())?;
         // A tenant inherits no mail from a removed one with the same name.
-        let removal = self.tenants.directory.removal(&tenant);
+        let directory = &self.tenants.directory;
+        let removal = tenant.as_ref().and_then(|tenant| directory.removal(tenant));
         search.since = search.since.max(removal.map(|removal| removal.at));
         let page_size = search.limit;
         search.limit += 1;
-        let found = log.search(&tenant, &search).await.map_err(status)?;
-        // The database may have been away during an erasure.
-        let is_erased =
-            |it: &JobDetails| self.erasures.erased_since(&tenant, it.recipient_key, it.accepted_at);
-        Ok(Response::new(answers::search(found, page_size, is_erased)))
+        let found = log.search(tenant.as_ref(), &search).await.map_err(status)?;
+        // The database may have been away during an erasure or a removal.
+        let is_hidden = |Mail { tenant, details, .. }: &Mail| {
+            self.erasures.erased_since(tenant, details.recipient_key, details.accepted_at)
+                || directory.was_removed_since(tenant, details.accepted_at)
+        };
+        Ok(Response::new(answers::search(found, page_size, is_hidden)))
     }
 
     async fn list_events(
@@ -78,18 +84,9 @@ impl Log for LogService {
         &self,
         request: Request<StatisticsRequest>,
     ) -> Result<Response<StatisticsResponse>, Status> {
-        let tenant = match Caller::of(&request).tenant(&request.get_ref().tenant)? {
-            Some(tenant) => Some(self.tenant(&request, tenant.as_str())?),
-            None => None,
-        };
+        let tenant = self.tenant_or_all(&request, &request.get_ref().tenant)?;
         let log = self.log.as_ref().ok_or_else(no_database)?;
-        // Until the counts of a removed tenant are deleted, they look like those of the next one with its name.
-        if let Some(removal) = tenant.as_ref().and_then(|it| self.tenants.directory.removal(it))
-            && !log.has_removed(&removal).await.map_err(status)?
-        {
-            let problem = "the message log has not caught up with this tenant yet; try again";
-            return Err(violations::status(Code::Unavailable, "LOG_UNAVAILABLE", problem));
-        }
+        self.check_caught_up(log, tenant.as_ref()).await?;
         let record = tenant.as_ref().map(|tenant| self.record(tenant));
         let counted = record.map(|record| {
             record.map(|it| api::tenant_settings(&it).counted_tags).unwrap_or_default()
@@ -99,6 +96,26 @@ impl Log for LogService {
         let table = log.statistics(tenant.as_ref(), &asked).await;
         let answer = answers::statistics(table.map_err(status)?, &asked.dimensions);
         Ok(Response::new(answer))
+    }
+
+    async fn get_campaign_activity(
+        &self,
+        request: Request<GetCampaignActivityRequest>,
+    ) -> Result<Response<CampaignActivity>, Status> {
+        let tenant = self.tenant(&request, &request.get_ref().tenant)?;
+        let campaign = request.into_inner().campaign;
+        if campaign.is_empty() {
+            return Err(violations::invalid(
+                "campaign",
+                "is missing; give its name as it was submitted",
+            ));
+        }
+        let log = self.log.as_ref().ok_or_else(no_database)?;
+        self.check_caught_up(log, Some(&tenant)).await?;
+        let now = self.tenants.clock.now();
+        let recent_since = now.checked_sub(PACE_PERIOD).unwrap_or(now);
+        let activity = log.activity(&tenant, &campaign, recent_since).await.map_err(status)?;
+        Ok(Response::new(answers::activity(activity, now)))
     }
 
     async fn get_usage(
@@ -134,6 +151,32 @@ impl LogService {
         let tenant = Caller::of(request).one_tenant(asked)?;
         self.tenants.check_exists(&tenant)?;
         Ok(tenant)
+    }
+
+    /// Like [`tenant`](Self::tenant). `None`: an admin key has named none.
+    fn tenant_or_all<T>(
+        &self,
+        request: &Request<T>,
+        asked: &str,
+    ) -> Result<Option<Tenant>, Status> {
+        let tenant = Caller::of(request).tenant(asked)?;
+        tenant.map(|tenant| self.tenant(request, tenant.as_str())).transpose()
+    }
+
+    /// Until the counts of a removed tenant are deleted, they look like those of the next one with its name.
+    async fn check_caught_up(
+        &self,
+        log: &MessageLog,
+        tenant: Option<&Tenant>,
+    ) -> Result<(), Status> {
+        let removal = tenant.and_then(|tenant| self.tenants.directory.removal(tenant));
+        if let Some(removal) = removal
+            && !log.has_removed(&removal).await.map_err(status)?
+        {
+            let problem = "the message log has not caught up with this tenant yet; try again";
+            return Err(violations::status(Code::Unavailable, "LOG_UNAVAILABLE", problem));
+        }
+        Ok(())
     }
 
     fn record(&self, tenant: &Tenant) -> Option<TenantRecord> {

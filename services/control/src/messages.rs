@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::caller::Caller;
-use access::keys::tenant_of;
 use access::memory::{Memory, MessagePermits, or_busy};
 use access::refusal::violations::{invalid, quoted, status, unavailable_so};
 use api::v1::messages_server::Messages;
@@ -95,7 +94,7 @@ impl Messages for MessagesService {
         &self,
         request: Request<CancelRequest>,
     ) -> Result<Response<CancelResponse>, Status> {
-        let tenant = tenant_of(&request)?;
+        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
         let permits = request.extensions().get::<MessagePermits>().cloned();
         let id = message_id(&request.into_inner().id)?;
         self.cancel_jobs(&tenant, id, permits).await.map(Response::new)

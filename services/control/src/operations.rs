@@ -24,8 +24,9 @@ use access::refusal::violations::{Violations, unavailable_so};
 use api::v1::operations_server::Operations;
 use api::v1::{
     CancelSelectedRequest, CancelSelectedResponse, ExplainRequest, ExplainResponse, Grouping,
-    ListSuspensionsRequest, ListSuspensionsResponse, ResumeRequest, ResumeResponse, RetryRequest,
-    RetryResponse, SuspendRequest, Suspension, TopOrder, TopRequest, TopResponse, TopRow,
+    ListSuspensionsRequest, ListSuspensionsResponse, ResumeRequest, ResumeResponse,
+    RetryMessageRequest, RetryRequest, RetryResponse, SuspendRequest, Suspension, TopOrder,
+    TopRequest, TopResponse, TopRow,
 };
 use model::{Action, Order, Tenant, Timestamp};
 use queue::QueueError;
@@ -170,6 +171,17 @@ impl Operations for OperationsService {
         }
         let due = self.make_due(&selection, &found.providers()).await?;
         tracing::info!(?selection, due, "deferred mail made due");
+        Ok(Response::new(RetryResponse { due }))
+    }
+
+    async fn retry_message(
+        &self,
+        request: Request<RetryMessageRequest>,
+    ) -> Result<Response<RetryResponse>, Status> {
+        let caller = Caller::of(&request);
+        let RetryMessageRequest { id, tenant } = request.into_inner();
+        let jobs = self.jobs.statuses(&id, caller.tenant(&tenant)?).await?;
+        let due = self.make_jobs_due(&caller, &jobs).await?;
         Ok(Response::new(RetryResponse { due }))
     }
 

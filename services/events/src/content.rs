@@ -132,5 +132,6 @@ fn content(record: ContentRecord) -> Option<Content> {
         size: record.size_bytes,
         recipients: record.recipient_keys.iter().map(key).collect(),
         raw: record.raw.into(),
+        options: record.options.into(),
     })
 }

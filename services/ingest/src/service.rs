@@ -200,11 +200,12 @@ async fn start_services(
     let agent = agent(config, memory, deps, readiness, directory.clone(), tasks).await?;
     let bouncer = bouncer(deps, directory.clone(), agent.clone()).await?;
     tasks.keep_draining("send bounce mail", bouncer.run(tasks.shutdown().clone()));
+    let erasures = deps.records.erasures().await;
     let routes = routes
         .add_service(health)
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)
-        .add_service(submission(agent.clone(), largest_call, tasks));
+        .add_service(submission(agent.clone(), erasures, largest_call, tasks));
     let trail = Trail::start(&deps.queue, Arc::clone(keys), Arc::clone(&deps.clock), tasks);
     let routes = audit::admit_and_record(routes.prepare().into_axum_router(), admission, &trail);
     let signatures = Signatures {

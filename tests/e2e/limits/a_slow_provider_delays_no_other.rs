@@ -96,7 +96,7 @@ async fn many_dead_domains_delay_no_other() -> anyhow::Result<()> {
 async fn cancel_all(api: &Api, sent: &[SubmitResponse]) -> anyhow::Result<()> {
     let cancel = |sent: &SubmitResponse| {
         let id = sent.message_id.clone();
-        async move { api.messages().cancel(CancelRequest { id }).await }
+        async move { api.messages().cancel(CancelRequest { id, tenant: String::new() }).await }
     };
     let cancelling = stream::iter(sent).map(cancel).buffer_unordered(32);
     cancelling.try_for_each(async |_| Ok(())).await?;

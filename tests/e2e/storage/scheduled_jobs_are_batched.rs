@@ -90,7 +90,7 @@ async fn one_job_of_a_batch_can_be_cancelled() -> anyhow::Result<()> {
     assert!(waiting < 100, "{waiting} messages for {MESSAGES} jobs");
     eventually("its timeline is written", CANCEL_TIMEOUT, async || {
         let id = cancelled.message_id.clone();
-        Ok(api.messages().cancel(CancelRequest { id }).await.ok())
+        Ok(api.messages().cancel(CancelRequest { id, tenant: String::new() }).await.ok())
     })
     .await?;
     let mut events = api.events().await?;

@@ -41,7 +41,7 @@ async fn default_grpc_clients_work() -> anyhow::Result<()> {
         assert_eq!(found.jobs.len(), 1);
         let sent = api.submit(letter("bob@gmail.example")).await?;
         let id = sent.recipients[0].job_id.clone();
-        let cancelled = api.messages().cancel(CancelRequest { id }).await;
+        let cancelled = api.messages().cancel(CancelRequest { id, tenant: String::new() }).await;
         let cancelled = cancelled.context("cancel at once")?.into_inner();
         assert_eq!(cancelled.cancelling_job_ids, [sent.recipients[0].job_id.clone()]);
     }
@@ -120,7 +120,8 @@ async fn guesses_are_not_remembered_for_ever(api: &Api) -> anyhow::Result<()> {
     let mut codes = Vec::new();
     for number in 0..1001 {
         let id = format!("{UNKNOWN}{number:012}");
-        let refused = api.messages().cancel(CancelRequest { id }).await.err();
+        let refused =
+            api.messages().cancel(CancelRequest { id, tenant: String::new() }).await.err();
         codes.push(refused.context("cancelled what is not there")?.code());
     }
     assert_eq!(codes[0], Code::NotFound);

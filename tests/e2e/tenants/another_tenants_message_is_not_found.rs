@@ -19,7 +19,8 @@ async fn another_tenants_message_is_not_found() -> anyhow::Result<()> {
             .await?;
         let refused = globex.get(id).await.err().map(|status| status.code());
         assert_eq!(refused, Some(Code::NotFound), "get {id}");
-        let cancel = globex.messages().cancel(CancelRequest { id: id.clone() }).await;
+        let cancel =
+            globex.messages().cancel(CancelRequest { id: id.clone(), tenant: String::new() }).await;
         assert_eq!(cancel.err().map(|status| status.code()), Some(Code::NotFound), "cancel {id}");
     }
     cluster.finish().await
@@ -50,7 +51,10 @@ async fn a_watcher_sees_its_own_tenants_events_alone() -> anyhow::Result<()> {
 async fn cancelling_unknown_ids_is_limited() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).tenant("globex").start_with(0).await?;
     let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
-    let old = |number| CancelRequest { id: format!("01900000-0000-7000-8000-{number:012x}") };
+    let old = |number| CancelRequest {
+        id: format!("01900000-0000-7000-8000-{number:012x}"),
+        tenant: String::new(),
+    };
     for number in 0..1000 {
         let refused = acme.messages().cancel(old(number)).await.err();
         let refused = refused.context("nobody has this id")?;

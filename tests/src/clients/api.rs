@@ -128,7 +128,7 @@ impl Api {
     pub async fn cancel(&self, id: &str) -> Result<CancelResponse, Status> {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let request = CancelRequest { id: id.to_owned() };
+            let request = CancelRequest { id: id.to_owned(), tenant: String::new() };
             match self.messages().cancel(request).await {
                 Err(status) if status.code() == Code::Unavailable && Instant::now() < deadline => {
                     tokio::time::sleep(PAUSE).await;

@@ -79,7 +79,7 @@ impl MessageLog {
 
 impl EventSearch {
     fn conditions(&self, tenant: &Tenant) -> Conditions {
-        let mut all = self.mail.conditions(tenant);
+        let mut all = self.mail.conditions(Some(tenant));
         all.add("at >= ?", self.since.map(storable));
         all.add("at < ?", self.until.map(storable));
         if let Some((time, job, id)) = &self.after {

@@ -10,11 +10,19 @@ use uuid::Uuid;
 
 use crate::mail::{COLUMNS, Columns, job_uuid};
 use crate::text::day_of;
-use crate::{Entry, LogError, Mail, Outcome};
+use crate::{Entry, LogError, Mail, Outcome, Reaction, State};
 
 /// Rows of the table `event`, as an array for each column.
-type EventColumns<'a> =
-    (Vec<Uuid>, Vec<Date>, Vec<&'a str>, Vec<&'a str>, Vec<Timestamp>, Vec<&'a [u8]>);
+type EventColumns<'a> = (
+    Vec<Uuid>,
+    Vec<Date>,
+    Vec<&'a str>,
+    Vec<&'a str>,
+    Vec<Timestamp>,
+    Vec<&'a [u8]>,
+    Vec<&'a str>,
+    Vec<&'a str>,
+);
 
 /// The rows of the jobs that a batch of events is about.
 #[derive(Default)]
@@ -95,6 +103,13 @@ impl Batch {
             let mail = &self.rows[*index];
             let payload = Some(&entry.payload[..]).filter(|_| !mail.is_nameless());
             let (job, tenant) = (job_uuid(entry.job), entry.tenant.as_str());
+            let reaction = match entry.reaction {
+                Some(Reaction::Opened { .. }) => "opened",
+                Some(Reaction::Clicked { .. }) => "clicked",
+                Some(Reaction::Complained | Reaction::Unsubscribed) | None => "",
+            };
+            // An erased recipient's link may name her. An anonymous one has no query.
+            let is_erased = mail.is_nameless() && entry.state != State::Anonymous;
             columns.extend([(
                 job,
                 mail.day,
@@ -102,14 +117,17 @@ impl Batch {
                 &*entry.id,
                 entry.at,
                 payload.unwrap_or_default(),
+                reaction,
+                if is_erased { "" } else { entry.link.as_str() },
             )]);
         }
-        let insert = "INSERT INTO event (job, day, tenant, id, at, payload)
-            SELECT * FROM unnest($1::uuid[], $2::date[], $3::text[], $4::text[], $5::timestamptz[], $6::bytea[])
+        let insert = "INSERT INTO event (job, day, tenant, id, at, payload, reaction, link)
+            SELECT * FROM unnest($1::uuid[], $2::date[], $3::text[], $4::text[], $5::timestamptz[], $6::bytea[], $7::text[], $8::text[])
             ON CONFLICT DO NOTHING RETURNING job, id";
-        let (jobs, days, tenants, ids, times, payloads) = &columns;
-        let inserted =
-            transaction.query(insert, &[jobs, days, tenants, ids, times, payloads]).await?;
+        let (jobs, days, tenants, ids, times, payloads, reactions, links) = &columns;
+        let inserted = transaction
+            .query(insert, &[jobs, days, tenants, ids, times, payloads, reactions, links])
+            .await?;
         let mut new = HashSet::<(Uuid, &str)>::new();
         for row in &inserted {
             new.insert((row.try_get(0)?, row.try_get(1)?));

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use self::output::{Format, FormatArgs, print_csv, utc, warn_about};
-use super::args::time::time_or_age;
+use super::args::time::local_time_or_age;
 use crate::client::{ApiClient, ClassArg};
 use crate::print::event::event_details;
 use crate::print::{Cell, Column, Page, Table, local_time, print, print_stderr};
@@ -30,7 +30,7 @@ const CSV_HEADER: [&str; 24] = [
 /// Flags of `log`.
 #[derive(Debug, Args)]
 pub struct LogArgs {
-    /// Only mail to this address, or to all addresses at a domain: @example.com.
+    /// Only mail to this address, to addresses that begin like this (ann.lee), or to a domain (@example.com).
     #[arg(long, value_name = "ADDRESS")]
     to: Option<String>,
 
@@ -77,12 +77,13 @@ pub struct LogArgs {
 /// The flags that select mail in both `log` and `stats`.
 #[derive(Debug, Args)]
 struct FilterArgs {
-    /// Only mail that was accepted since this time, or this long ago: 2026-01-31, 2026-01-31T12:00:00Z, 7d.
-    #[arg(long, value_name = "TIME", value_parser = time_or_age)]
+    /// Only mail that was accepted since this time, or this long ago: 2026-01-31, 2026-01-31T12:00:00Z, 7d. A date
+    /// is midnight in your time zone.
+    #[arg(long, value_name = "TIME", value_parser = local_time_or_age)]
     since: Option<Timestamp>,
 
     /// Only mail that was accepted before this time, or this long ago.
-    #[arg(long, value_name = "TIME", value_parser = time_or_age)]
+    #[arg(long, value_name = "TIME", value_parser = local_time_or_age)]
     until: Option<Timestamp>,
 
     /// Only mail of this campaign.
@@ -109,7 +110,7 @@ struct FilterArgs {
     #[arg(long, value_enum)]
     class: Option<ClassArg>,
 
-    /// The tenant, if you use the admin key.
+    /// With the admin key: only this tenant.
     #[arg(long, default_value = "")]
     tenant: String,
 }
@@ -131,14 +132,33 @@ fn reason(text: &str) -> Result<BounceClass, &'static str> {
 }
 
 impl LogArgs {
+    /// The value of `--to`, if it has no domain.
+    fn prefix(&self) -> Option<&str> {
+        self.to.as_deref().filter(|to| !to.contains('@') || to.ends_with('@'))
+    }
+
+    fn nothing_found(&self) -> String {
+        match self.prefix() {
+            Some(prefix) => format!(
+                "no mail found to addresses that begin with {prefix:?}; for a domain, write --to @example.com"
+            ),
+            None => "no mail found".to_owned(),
+        }
+    }
+
     fn request(&self) -> SearchRequest {
         let filter = &self.filter;
         let text = |flag: &Option<String>| flag.clone().unwrap_or_default();
+        let (recipient, recipient_prefix) = match self.prefix() {
+            Some(prefix) => (String::new(), prefix.to_owned()),
+            None => (text(&self.to), String::new()),
+        };
         SearchRequest {
             tenant: filter.tenant.clone(),
             since: filter.since.map(api::timestamp_to_wire),
             until: filter.until.map(api::timestamp_to_wire),
-            recipient: text(&self.to),
+            recipient,
+            recipient_prefix,
             from: text(&self.from),
             subject: text(&self.subject),
             header_message_id: text(&self.message_id),
@@ -177,7 +197,9 @@ async fn search(client: &ApiClient, args: &LogArgs) -> anyhow::Result<()> {
             warn_about(&page.coverage.unwrap_or_default(), request.since);
         }
         match format {
-            Format::Text if is_first && page.entries.is_empty() => print_stderr("no mail found"),
+            Format::Text if is_first && page.entries.is_empty() => {
+                print_stderr(args.nothing_found())
+            }
             Format::Text => Page::new().table(&table(&page.entries)).print()?,
             Format::Json => page.entries.iter().try_for_each(|it| print(to_json(it)?))?,
             Format::Csv => {
@@ -202,6 +224,7 @@ fn table(entries: &[LogEntry]) -> Table {
     let names = ["ACCEPTED", "RECIPIENT", "STATE", "JOB"].map(Text);
     let mut table = Table::new([&names[..], &[Prose("SUBJECT")]].concat());
     let zone = TimeZone::system();
+    let has_several_tenants = entries.iter().any(|entry| entry.tenant != entries[0].tenant);
     for entry in entries {
         table.row([
             Cell::new(local_time(entry.accepted_at.as_ref(), "-")),
@@ -217,6 +240,7 @@ fn table(entries: &[LogEntry]) -> Table {
             }
             _ => event.map(|event| event_details(event, &zone)),
         };
+        table.note(Prose("TENANT"), if has_several_tenants { entry.tenant.as_str() } else { "" });
         table.note(Prose(""), &details.unwrap_or_default());
         let reactions = [
             (entry.opens > 0, "opened"),

@@ -4,27 +4,30 @@ use std::cmp::Reverse;
 
 use api::timestamp_to_wire;
 use api::v1::{self, JobState};
-use message_log::{Counts, Coverage, Dimension, Found, Group, Mail, State, Table};
-use model::Class;
+use message_log::{
+    Activity, CampaignStart, Counts, Coverage, Dimension, Found, Group, Mail, State, Table,
+};
+use model::{Class, Timestamp};
 use prost::Message;
 
 use super::requests::page_token;
 use crate::answer::share;
 use crate::messages::MAX_PAGE_BYTES;
 
+const MAX_CAMPAIGN_HOURS: usize = 800;
+
 /// A page of at most `page_size` of the results. If there are more, it has a token.
 pub(super) fn search(
     found: Found,
     page_size: usize,
-    is_erased: impl Fn(&model::JobDetails) -> bool,
+    is_hidden: impl Fn(&Mail) -> bool,
 ) -> v1::SearchResponse {
     let page = found.mail.iter().take(page_size);
     let entries = that_fit(page.map(|(mail, event)| entry(mail, event.as_deref())));
     let has_more = entries.len() < found.mail.len();
     let last = found.mail[..entries.len()].last().filter(|_| has_more);
     let place = last.map(|(mail, _)| (mail.details.accepted_at, mail.job));
-    let shown =
-        entries.into_iter().zip(&found.mail).filter(|(_, (mail, _))| !is_erased(&mail.details));
+    let shown = entries.into_iter().zip(&found.mail).filter(|(_, (mail, _))| !is_hidden(mail));
     v1::SearchResponse {
         entries: shown.map(|(entry, _)| entry).collect(),
         next_page_token: place.map(page_token).unwrap_or_default(),
@@ -45,6 +48,32 @@ pub(super) fn statistics(table: Table, dimensions: &[Dimension]) -> v1::Statisti
     }
 }
 
+pub(super) fn activity(activity: Activity, now: Timestamp) -> v1::CampaignActivity {
+    let hours = activity.hours.into_iter().map(|(start, hour)| v1::CampaignHour {
+        start: Some(timestamp_to_wire(start)),
+        delivered: hour.delivered,
+        opens: hour.opens,
+        clicks: hour.clicks,
+    });
+    let links = activity.links.into_iter().map(|(url, clicks)| v1::CampaignLink { url, clicks });
+    let pace = activity.recent.map(|(since, delivered)| {
+        delivered as f64 / now.duration_since(since).as_secs_f64().max(1.0)
+    });
+    v1::CampaignActivity {
+        hours: hours.take(MAX_CAMPAIGN_HOURS).collect(),
+        links: links.collect(),
+        deliveries_per_second: pace.unwrap_or_default(),
+    }
+}
+
+fn campaign_start(start: CampaignStart) -> v1::CampaignStart {
+    v1::CampaignStart {
+        subject: start.subject,
+        accepted_at: Some(timestamp_to_wire(start.accepted_at)),
+        send_at: start.send_at.map(timestamp_to_wire),
+    }
+}
+
 /// As many `parts` as fit into an answer.
 pub(super) fn that_fit<T: Message>(parts: impl Iterator<Item = T>) -> Vec<T> {
     let mut bytes = 0;
@@ -59,6 +88,7 @@ fn entry(mail: &Mail, state_event: Option<&[u8]>) -> v1::LogEntry {
     let event = |rest| api::logged_event(&mail.tenant, mail.job, &mail.details, rest);
     let (accepted, outcome) = (event(None), &mail.outcome);
     v1::LogEntry {
+        tenant: accepted.tenant,
         job_id: accepted.job_id,
         message_id: accepted.message_id,
         accepted_at: accepted.accepted_at,
@@ -116,6 +146,7 @@ fn row(group: Group, dimensions: &[Dimension]) -> v1::StatisticsRow {
         counts: Some(counts(&group.counts)),
         first_hour: Some(timestamp_to_wire(group.first_hour)),
         last_hour: Some(timestamp_to_wire(group.last_hour)),
+        campaign_start: group.campaign_start.map(campaign_start),
         ..v1::StatisticsRow::default()
     };
     for (dimension, value) in dimensions.iter().zip(group.values) {

@@ -8,10 +8,12 @@ use access::refusal::violations::{Violations, quoted, read_time};
 use api::TAG_NAME_LIMIT;
 use api::json::short;
 use api::v1::{self, LogStatus, SearchRequest, StatisticsRequest};
+use jiff::fmt::temporal::DateTimeParser;
+use jiff::tz::TimeZone;
 use message_log::{
     Dimension, Filter, Interval, OTHER_PROVIDERS, Recipient, Search, Statistics, Status,
 };
-use model::{Address, Domain, RecipientKey, Timestamp};
+use model::{Address, Domain, MessageId, RecipientKey, Timestamp};
 
 const DEFAULT_PAGE_SIZE: usize = 100;
 const MAX_PAGE_SIZE: usize = 1000;
@@ -47,6 +49,8 @@ pub(super) fn search(request: SearchRequest) -> Result<Search, Refusal> {
         until,
         recipient: given(request.recipient)
             .and_then(|text| violations.check("recipient", recipient(&text))),
+        recipient_prefix: given(request.recipient_prefix),
+        id: given(request.id).and_then(|id| violations.check("id", id.parse::<MessageId>())),
         from: given(request.from).and_then(|text| {
             let address = violations.check("from", address(&text));
             address.map(|address| address.to_string())
@@ -103,6 +107,7 @@ pub(super) fn statistics(
         since,
         until: until.unwrap_or(now),
         interval: violations.check("interval", interval).flatten(),
+        zone: given(request.time_zone).and_then(|text| violations.check("time_zone", zone(&text))),
         dimensions,
         filter,
         limit: limit.flatten().unwrap_or(MAX_ROWS),
@@ -189,12 +194,24 @@ fn domain(text: &str) -> Result<Domain, String> {
     parsed.map_err(|_| format!("{} is not a domain, such as example.com", quoted(text)))
 }
 
+fn zone(text: &str) -> Result<TimeZone, String> {
+    let parsed = DateTimeParser::new().parse_time_zone(text);
+    parsed.map_err(|_| {
+        format!(
+            "{} is not known; give a name such as Europe/Berlin, or an offset such as +02:00",
+            quoted(text)
+        )
+    })
+}
+
 fn recipient(text: &str) -> Result<Recipient, String> {
     match text.strip_prefix('@').or(text.strip_prefix("*@")) {
         Some(name) => domain(name).map(Recipient::At),
         None => match address(text) {
             Ok(address) => Ok(Recipient::Key(RecipientKey::of(&address))),
-            Err(problem) => Err(format!("{problem}; give a whole address, or @example.com")),
+            Err(problem) => Err(format!(
+                "{problem}; give a whole address, or @example.com, or use recipient_prefix"
+            )),
         },
     }
 }

@@ -78,6 +78,15 @@ impl Jobs {
         Ok(ExplainResponse { message_id, more_jobs: more_jobs as u32, jobs })
     }
 
+    /// The first jobs of `id`, with their events.
+    pub(super) async fn statuses(
+        &self,
+        id: &str,
+        tenant: Option<Tenant>,
+    ) -> Result<Vec<JobStatus>, Status> {
+        Ok(self.shown(id, tenant).await?.statuses)
+    }
+
     /// The jobs to explain: from Redis while it has them all, and otherwise from the log, if that answers.
     async fn shown(&self, id: &str, tenant: Option<Tenant>) -> Result<Shown, Status> {
         let id = messages::message_id(id)?;

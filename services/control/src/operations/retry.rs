@@ -3,16 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::refusal::violations::status;
+use access::caller::Caller;
+use access::refusal::violations::{status, status_with_retry};
+use api::v1::{JobState, JobStatus};
 use bytes::Bytes;
-use model::{Job, Order, Selectable, Selection, Tenant, Timestamp};
+use model::{Event, Job, JobId, Order, Selectable, Selection, Tenant, Timestamp};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::OperationsService;
 use super::orders::{Providers, not_reached};
+use crate::messages::decisive;
 
 /// A tenant may retry once in this time. Each retry reads all schedules, and providers take frequent ones for abuse.
 const TENANT_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// A tenant may retry one job this long after its last attempt.
+const JOB_INTERVAL: Duration = Duration::from_secs(60);
 
 impl OperationsService {
     /// Uses up the tenant's retry, or says when it has the next one.
@@ -49,6 +55,38 @@ impl OperationsService {
         let due = self.orders.publisher.hasten_selected(&is_selected, now).await;
         due.map_err(|error| not_reached(&error))
     }
+
+    /// Makes the deferred ones of `jobs` due, and returns their number.
+    pub(super) async fn make_jobs_due(
+        &self,
+        caller: &Caller,
+        jobs: &[JobStatus],
+    ) -> Result<u64, Status> {
+        let (now, began) = (self.orders.clock.now(), Instant::now());
+        let deferred: Vec<(JobId, Event)> = jobs.iter().filter_map(deferral).collect();
+        let rested_since = now.checked_sub(JOB_INTERVAL).unwrap_or(now);
+        let mut due = 0;
+        for (job, last) in &deferred {
+            if *caller == Caller::Admin || last.occurred_at <= rested_since {
+                let to = last.recipient.domain();
+                let hastened = self.orders.publisher.hasten(last.class, to, *job, now, began).await;
+                hastened.map_err(|error| not_reached(&error))?;
+                due += 1;
+            }
+        }
+        if due == 0 && !deferred.is_empty() {
+            let problem = "the message has just been tried; try again in a minute";
+            let code = Code::ResourceExhausted;
+            return Err(status_with_retry(code, "RETRIED_RECENTLY", problem, JOB_INTERVAL));
+        }
+        Ok(due)
+    }
+}
+
+/// The id and the last event of a job, if it is deferred.
+fn deferral(job: &JobStatus) -> Option<(JobId, Event)> {
+    let last = decisive(&job.events).filter(|_| job.state() == JobState::Deferred)?;
+    Some((job.job_id.parse().ok()?, api::event_from_wire(last.clone()).ok()?))
 }
 
 /// Whether `job` is selected, and is neither scheduled nor suspended. If its provider is unknown, it stays as it is

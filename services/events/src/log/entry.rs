@@ -35,6 +35,7 @@ pub(super) fn entry(mut event: Event) -> Option<Entry> {
         BounceClass::Unspecified => String::new(),
         class => short(class.as_str_name(), "BOUNCE_CLASS_"),
     };
+    let engagement = event.engagement.take().filter(|_| reaction.is_some());
     let hop = event.hop.unwrap_or_default();
     Some(Entry {
         tenant,
@@ -48,6 +49,7 @@ pub(super) fn entry(mut event: Event) -> Option<Entry> {
         provider: hop.provider,
         source: hop.source,
         reaction,
+        link: engagement.map(|it| it.url).unwrap_or_default(),
         payload,
     })
 }

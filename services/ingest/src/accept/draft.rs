@@ -35,7 +35,7 @@ use crate::content::tls_required::declines_tls_policies;
 const LABEL_LIMIT: usize = 128;
 
 /// This sender selects the null reverse-path (RFC 5321 section 4.5.5).
-const NULL_SENDER: &str = "<>";
+pub(super) const NULL_SENDER: &str = "<>";
 
 /// A valid request. Some of its recipients may have been refused.
 #[derive(Debug)]

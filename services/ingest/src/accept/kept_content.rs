@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::internal::{ContentBatch, ContentRecord};
+use api::internal::{ContentBatch, ContentOptions, ContentRecord};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use model::{DirectoryRecord, RecipientKey, Tenant};
@@ -18,7 +18,7 @@ use runtime::Tasks;
 use telemetry::{Counter, Metrics};
 use tokio::sync::mpsc;
 
-use super::draft::Draft;
+use super::draft::{Draft, NULL_SENDER};
 use crate::metrics::KEPT_CONTENT;
 
 /// The bytes that are kept of a message. With the keys of its recipients, they fit into one NATS message.
@@ -92,9 +92,23 @@ fn encode(draft: &Draft, content: &Bytes) -> Vec<u8> {
         recipient_keys: draft.recipients.iter().map(key).collect(),
         raw: content.slice(..size.min(MAX_KEPT_BYTES)),
         size_bytes: u32::try_from(size).unwrap_or(u32::MAX),
+        options: options(draft).encode_to_vec().into(),
     };
     let records = vec![record];
     ContentBatch { records }.encode_to_vec()
+}
+
+fn options(draft: &Draft) -> ContentOptions {
+    ContentOptions {
+        has_placeholders: draft.personal.is_some(),
+        needs_to: draft.individual_to,
+        sender: draft.sender.as_ref().map_or_else(|| NULL_SENDER.to_owned(), ToString::to_string),
+        require_tls: draft.require_tls,
+        pool: draft.pool.as_ref().map(ToString::to_string).unwrap_or_default(),
+        tracks_opens: draft.tracking.opens,
+        tracks_clicks: draft.tracking.clicks,
+        tracks_anonymously: draft.tracking.anonymous,
+    }
 }
 
 /// The copies that are not in the stream yet.

@@ -1,11 +1,13 @@
-//! The gRPC service `Submission`: one message, a batch, or a stream. [`SubmissionAgent`] does the work.
+//! The gRPC service `Submission`: one message, a batch, a stream, or a copy of an earlier one. [`SubmissionAgent`] does the work.
 
 mod key_order;
+mod resend;
 mod unreadable;
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
+use access::caller::Caller;
 use access::keys::{VerifiedKey, tenant_of};
 use access::memory::{MessagePermits, Permit};
 use access::refusal::Refusal;
@@ -13,11 +15,12 @@ use access::refusal::violations::{Violations, status};
 use api::v1::submission_server::Submission;
 use api::v1::submit_result::Outcome;
 use api::v1::{
-    SubmitBatchRequest, SubmitBatchResponse, SubmitRequest, SubmitResponse, SubmitResult,
-    SubmitStreamRequest, SubmitStreamResponse,
+    ResendRequest, SubmitBatchRequest, SubmitBatchResponse, SubmitRequest, SubmitResponse,
+    SubmitResult, SubmitStreamRequest, SubmitStreamResponse,
 };
 use futures_util::{Stream, StreamExt as _, future, stream};
 use model::Tenant;
+use records::Erasures;
 use runtime::Shutdown;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -47,6 +50,7 @@ pub(crate) struct CheckFirst;
 /// The service `postrider.v1.Submission`.
 pub(crate) struct SubmissionService {
     pub(crate) agent: SubmissionAgent,
+    pub(crate) erasures: Erasures,
     pub(crate) shutdown: Shutdown,
 }
 
@@ -104,6 +108,17 @@ impl Submission for SubmissionService {
             .collect()
             .await;
         Ok(Response::new(SubmitBatchResponse { results }))
+    }
+
+    async fn resend(
+        &self,
+        request: Request<ResendRequest>,
+    ) -> Result<Response<SubmitResponse>, Status> {
+        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
+        let agent = self.agent_for(&request);
+        let copy =
+            resend::copy(&agent.acceptor, &self.erasures, &tenant, request.into_inner()).await?;
+        Ok(Response::new(agent.accept(&tenant, copy, Origin::Api, None).await?))
     }
 
     type SubmitStreamStream = SubmitStreamStream;

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use api::v1::submission_server::SubmissionServer;
 use classify::Classifier;
 use model::DirectoryRecord;
-use records::Directory;
+use records::{Directory, Erasures};
 use runtime::Tasks;
 use tonic::codec::CompressionEncoding;
 use tonic_health::server::HealthReporter;
@@ -89,10 +89,11 @@ pub(super) async fn agent(
 
 pub(super) fn submission(
     agent: SubmissionAgent,
+    erasures: Erasures,
     largest_call: usize,
     tasks: &Tasks,
 ) -> SubmissionServer<SubmissionService> {
-    let service = SubmissionService { agent, shutdown: tasks.shutdown().clone() };
+    let service = SubmissionService { agent, erasures, shutdown: tasks.shutdown().clone() };
     SubmissionServer::new(service)
         .max_decoding_message_size(largest_call)
         .send_compressed(CompressionEncoding::Gzip)

@@ -45,6 +45,13 @@ pub(crate) fn time_or_age(text: &str) -> Result<Timestamp, String> {
     }
 }
 
+/// Like [`time_or_age`], but a date is midnight in this machine's zone.
+pub(crate) fn local_time_or_age(text: &str) -> Result<Timestamp, String> {
+    let date = Date::strptime("%Y-%m-%d", text).ok();
+    let midnight = date.and_then(|date| date.to_zoned(TimeZone::system()).ok());
+    midnight.map_or_else(|| time_or_age(text), |midnight| Ok(midnight.timestamp()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

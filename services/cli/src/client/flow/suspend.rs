@@ -4,8 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use api::v1::{
-    ListSuspensionsRequest, ResumeRequest, ResumeResponse, RetryRequest, RetryResponse,
-    SuspendRequest, Suspension,
+    ListSuspensionsRequest, ResumeRequest, ResumeResponse, RetryMessageRequest, RetryRequest,
+    RetryResponse, SuspendRequest, Suspension,
 };
 use clap::{Args, ValueEnum};
 use jiff::tz::TimeZone;
@@ -59,6 +59,17 @@ pub struct ResumeArgs {
     /// Send all of it: the guard does not pause this campaign again. Needs the admin key.
     #[arg(long)]
     for_good: bool,
+}
+
+/// Flags of `retry`.
+#[derive(Debug, Args)]
+pub struct RetryArgs {
+    /// Message id or job id, as `send` printed it.
+    #[arg(conflicts_with_all = ["provider", "campaign", "domain", "class"])]
+    id: Option<String>,
+
+    #[command(flatten)]
+    mail: MailArgs,
 }
 
 /// Flags that `resume` and `retry` share.
@@ -151,9 +162,16 @@ fn resumed_line(resumed: &ResumeResponse) -> String {
 }
 
 /// Makes deferred mail due. Exit codes: 0 done, 2 refused, 75 try again later.
-pub(crate) async fn retry(args: &MailArgs) -> anyhow::Result<ExitCode> {
-    let request = RetryRequest { selection: Some(args.selection.selection(&args.provider)) };
-    let call = async |client: &ApiClient| client.operations().retry(request).await;
+pub(crate) async fn retry(args: &RetryArgs) -> anyhow::Result<ExitCode> {
+    let (id, args) = (args.id.clone(), &args.mail);
+    let selection = args.selection.selection(&args.provider);
+    let call = async |client: &ApiClient| match id {
+        Some(id) => {
+            let request = RetryMessageRequest { id, tenant: selection.tenant };
+            client.operations().retry_message(request).await
+        }
+        None => client.operations().retry(RetryRequest { selection: Some(selection) }).await,
+    };
     let text = |retried: &RetryResponse| match retried.due {
         0 => print("no deferred mail matches"),
         due => print(format!("{} can be sent now", plural(due, "deferred message"))),

@@ -19,7 +19,7 @@ pub(super) struct FormatArgs {
     #[command(flatten)]
     pub(super) common: CommonArgs,
 
-    /// Print CSV, with times in UTC.
+    /// Print CSV. The times of messages are in UTC.
     #[arg(long, conflicts_with = "output")]
     csv: bool,
 }

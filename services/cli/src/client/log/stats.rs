@@ -9,12 +9,13 @@ use api::v1::{
     StatisticsRow,
 };
 use clap::Args;
+use jiff::tz::TimeZone;
 use model::{Clock as _, SystemClock};
 
-use super::output::{Format, FormatArgs, print_csv, utc, warn_about};
+use super::output::{Format, FormatArgs, print_csv, warn_about};
 use super::{FilterArgs, reason_name};
 use crate::client::ApiClient;
-use crate::print::{Cell, Column, Page, Table, local_time, print, print_stderr};
+use crate::print::{Cell, Column, Page, Table, local_time, print, print_stderr, time_in};
 
 /// How far back the counts go without `--since` and `--campaign`.
 const DEFAULT_AGE: Duration = Duration::from_secs(7 * 86_400);
@@ -44,7 +45,7 @@ const NUMBERS: [Number; 16] = [
 #[derive(Debug, Args)]
 pub struct StatsArgs {
     /// Show a row for each hour, day, tenant, domain, campaign, provider, source, class or tag:NAME. Separate several
-    /// with commas.
+    /// with commas. Hours and days are those of your time zone, which the variable TZ changes.
     #[arg(long, value_name = "WHAT", value_parser = by, value_delimiter = ',')]
     by: Vec<By>,
 
@@ -117,9 +118,10 @@ impl By {
     }
 
     fn value(&self, row: &StatisticsRow) -> String {
+        let period = time_in(row.period.as_ref(), &TimeZone::system()).unwrap_or_default();
         match self {
-            Self::Hour => utc(row.period),
-            Self::Day => utc(row.period).chars().take_while(|c| *c != 'T').collect(),
+            Self::Hour => period,
+            Self::Day => period.chars().take_while(|c| *c != 'T').collect(),
             Self::Tenant => row.tenant.clone(),
             Self::Domain => row.from_domain.clone(),
             Self::Campaign => row.campaign.clone(),
@@ -147,11 +149,18 @@ impl StatsArgs {
             source: filter.source.clone(),
             class: filter.class(),
             tags: filter.tag.clone(),
+            time_zone: own_zone(),
             ..StatisticsRequest::default()
         };
         self.by.iter().for_each(|by| by.add_to(&mut request));
         request
     }
+}
+
+/// The name of this machine's time zone, or else its offset.
+fn own_zone() -> String {
+    let now = SystemClock.now().to_zoned(TimeZone::system());
+    now.time_zone().iana_name().map_or_else(|| now.strftime("%:z").to_string(), str::to_owned)
 }
 
 /// Prints the statistics. Exit codes: 0 done, 2 refused, 75 try again later.
@@ -166,6 +175,13 @@ fn show(answer: &StatisticsResponse, args: &StatsArgs) -> anyhow::Result<()> {
         let rows = answer.rows.len();
         print_stderr(format!(
             "warning: there are more than these {rows} rows; shorten the time, or filter"
+        ));
+    }
+    let offset = TimeZone::system().to_offset(SystemClock.now());
+    if args.by.contains(&By::Day) && offset.seconds() % 3600 != 0 {
+        let minute = offset.seconds().rem_euclid(3600) / 60;
+        print_stderr(format!(
+            "note: mail is counted by the hours of UTC, so each day begins at 23:{minute} on the day before"
         ));
     }
     match args.format.chosen() {
@@ -218,10 +234,13 @@ fn table(answer: &StatisticsResponse, by: &[By], total: &Counts) -> Table {
     let shown: Vec<Number> = NUMBERS.into_iter().filter(is_shown).collect();
     let names = by.iter().map(|by| Column::Text(by.header()));
     let numbers = shown.iter().map(|(name, ..)| Column::Number(name));
-    let mut table = Table::new(Vec::from_iter(names.chain(numbers)));
-    let mut add = |labels: Vec<String>, counts: &Counts| {
+    let has_subjects = answer.rows.iter().any(|row| row.campaign_start.is_some());
+    let subject = has_subjects.then_some(Column::Prose("SUBJECT"));
+    let mut table = Table::new(Vec::from_iter(names.chain(numbers).chain(subject)));
+    let mut add = |labels: Vec<String>, counts: &Counts, subject: &str| {
         let numbers = shown.iter().map(|(_, number, _)| Cell::new(number(counts)));
-        table.row(Vec::from_iter(labels.iter().map(Cell::new).chain(numbers)));
+        let subject = has_subjects.then(|| Cell::new(subject));
+        table.row(Vec::from_iter(labels.iter().map(Cell::new).chain(numbers).chain(subject)));
     };
     for row in answer.rows.iter().filter(|_| !by.is_empty()) {
         let label = |by: &By| match (by, by.value(row)) {
@@ -230,10 +249,11 @@ fn table(answer: &StatisticsResponse, by: &[By], total: &Counts) -> Table {
             (_, value) => value,
         };
         let counts = row.counts.clone().unwrap_or_default();
-        add(by.iter().map(label).collect(), &counts);
+        let subject = row.campaign_start.as_ref().map_or("", |start| &start.subject);
+        add(by.iter().map(label).collect(), &counts, subject);
     }
     let label = |index| if index == 0 { "total" } else { "" }.to_owned();
-    add((0..by.len()).map(label).collect(), total);
+    add((0..by.len()).map(label).collect(), total, "");
     table
 }
 

@@ -15,7 +15,7 @@ pub struct CancelArgs {
     /// Message id or job id, as `send` printed it.
     #[arg(
         required_unless_present_any = ["campaign", "tenant", "domain", "class"],
-        conflicts_with_all = ["campaign", "tenant", "domain", "class"]
+        conflicts_with_all = ["campaign", "domain", "class"]
     )]
     id: Option<String>,
 
@@ -29,7 +29,7 @@ pub struct CancelArgs {
 /// Requests the cancellation. Exit codes: 0 requested, 2 unknown, 75 try again later.
 pub(crate) async fn run(args: &CancelArgs) -> anyhow::Result<ExitCode> {
     if let Some(id) = &args.id {
-        let request = CancelRequest { id: id.clone() };
+        let request = CancelRequest { id: id.clone(), tenant: args.selection.selection("").tenant };
         let call = async |client: &ApiClient| client.messages().cancel(request).await;
         return args.common.ask(call, show_jobs).await;
     }
