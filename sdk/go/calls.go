@@ -797,7 +797,7 @@ type GuardFinding struct {
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	// Whether the mail is paused.
 	IsPaused bool `json:"is_paused,omitzero"`
-	// The figures: "312 of 1040 addresses are dead (30.0 %); the line is 5 %".
+	// The figures: "312 of 1040 addresses are dead (30.0 %); the limit is 5 %".
 	Reason string `json:"reason,omitzero"`
 	// The tenant, the class, and the campaign if the mail has one.
 	Selection *Selection `json:"selection,omitzero"`

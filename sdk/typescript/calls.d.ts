@@ -664,7 +664,7 @@ export interface GuardFinding {
   expires_at: string | null;
   /** Whether the mail is paused. */
   is_paused: boolean;
-  /** The figures: "312 of 1040 addresses are dead (30.0 %); the line is 5 %". */
+  /** The figures: "312 of 1040 addresses are dead (30.0 %); the limit is 5 %". */
   reason: string;
   /** The tenant, the class, and the campaign if the mail has one. */
   selection: Selection | null;

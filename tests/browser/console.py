@@ -1,5 +1,6 @@
 """Uses the console in Chromium, as a person would and as an attacker would. `make browser-test` runs it."""
 
+import csv
 import http.server
 import re
 import socketserver
@@ -64,9 +65,9 @@ def refusing_server(text):
 class Person:
     """A browser window. Its faults are requests to other hosts, violations of the policy, and errors of scripts."""
 
-    def __init__(self, browser):
+    def __init__(self, browser, **options):
         self.faults = []
-        self.page = page = browser.new_context(permissions=["clipboard-read", "clipboard-write"]).new_page()
+        self.page = page = browser.new_context(permissions=["clipboard-read", "clipboard-write"], **options).new_page()
         page.set_default_timeout(PATIENCE * 1000)
         page.on("request", lambda request: request.url.startswith(CONSOLE + "/") or self.faults.append(request.url))
         page.on("console", lambda line: "Content Security Policy" in line.text and self.faults.append(line.text))
@@ -163,6 +164,75 @@ def find_a_bounce_and_lift_its_suppression(ann):
     eventually("the address gets mail again", lambda: send(DEAD, "Again") and len(ledger(DEAD)) > 1)
 
 
+def support_finishes_its_job(sam):
+    """Logs in by a link, finds Ann's mail of a day, reads why it bounced, lifts the suppression, and sends it again."""
+    call("PUT /v1/users/sam@shop.example", {"tenant": "default", "role": "support"}, ADMIN_KEY)
+    sam.open("/login/link/" + call("POST /v1/users/sam@shop.example/login-link", {}, ADMIN_KEY)["url"].rsplit("/", 1)[1])
+    sam.press("Log in")
+    expect(sam.page.get_by_role("button", name="Log out")).to_be_visible()
+
+    address, today = "ann.lee@gmail.example", lambda: sam.page.evaluate("new Date().toLocaleDateString('sv')")
+    relay = refusing_server("No such user")
+    call("POST /v1/sources", {"source": {"name": "refusing", "relay": relay, "tls": "opportunistic"}}, ADMIN_KEY)
+    call("PUT /v1/pool-rules", {"rules": [{"pool": "refusing", "domain": "gmail.example"}]}, ADMIN_KEY)
+
+    def ends_as(to, subject):
+        message = send(to, subject)
+        state = lambda: call(f"GET /v1/messages/{message}")["jobs"][0]["state"]
+        eventually("the message was tried", lambda: state() != "queued")
+        return state()
+
+    # Workers follow a rule within seconds.
+    probes = (f"probe{number}@gmail.example" for number in range(1000))
+    eventually("mail is refused", lambda: ends_as(next(probes), "Probe") == "bounced")
+    first_day = today()
+    assert ends_as(address, "Reset your password") == "bounced"
+    call("PUT /v1/pool-rules", {"rules": []}, ADMIN_KEY)
+    eventually("mail arrives again", lambda: ends_as(next(probes), "Probe") == "delivered")
+
+    sam.open("/messages?q=" + quote("ann.l 2001-01-01"))
+    sam.sees("No messages found")
+    sam.sees("addresses that begin with “ann.l”, or whose subject contains “ann.l”, accepted on Jan 1, 2001 (Pacific/Auckland)")
+    sam.open("/messages?q=" + quote(f"ann {first_day}..{today()}"))
+    sam.reloads_until(address)
+    with sam.page.expect_download() as export:
+        sam.follow("Export")
+    assert [line["state"] for line in csv.DictReader(open(export.value.path())) if line["recipient"] == address] == ["bounced"]
+    sam.follow(address)
+    sam.sees("This address does not exist")
+    sam.follow("See the suppression")
+    sam.page.wait_for_url("**/recipient?*")
+    sam.reloads_until("Suppressed, because")
+    sam.fill("Lift")
+    sam.sees("The suppression was lifted")
+    dry_run = {"from": "orders@shop.example", "to": address, "subject": "Probe", "dry_run": True}
+    eventually("the address is free", lambda: not call("POST /v1/messages", dry_run)["recipients"][0].get("error"))
+    sam.follow("Reset your password")
+    sam.fill("Send again")
+    sam.sees("The copy was accepted")
+    sam.reloads_until("accepted the message")
+    sam.sees("The first message")
+    assert [entry["outcome"] for entry in ledger(address)] == ["accepted"]
+
+
+def suppressions_go_in_and_out(admin):
+    """The file is larger than one form."""
+    addresses = {f"imported{number}@list.example" for number in range(2000)}
+    admin.open("/suppressions")
+    admin.press("Import")
+    text = "email,reason\n" + "".join(f"{address},unsubscribe\n" for address in addresses)
+    admin.page.get_by_label("CSV file").set_input_files({"name": "list.csv", "mimeType": "text/csv", "buffer": text.encode()})
+    admin.press("Import addresses")
+    admin.sees("The file was imported")
+
+    def exported():
+        with admin.page.expect_download() as export:
+            admin.follow("Export")
+        return {line["email"] for line in csv.DictReader(open(export.value.path())) if line["reason"] == "unsubscribe"}
+
+    eventually("the export has them all", lambda: exported() == addresses)
+
+
 def suspend_and_resume(ann):
     ann.follow("Queue")
     ann.fill("Suspend…", campaign="sale", reason="a wrong link")
@@ -179,8 +249,17 @@ def suspend_and_resume(ann):
     ann.check_accessibility()
     assert not ledger(held)
     ann.follow("Queue")
+    ann.follow("Review")
+    ann.sees("What should become of it?")
+    choices = [text.strip() for text in ann.page.locator("section.card > header > .actions > .button").all_inner_texts()]
+    assert choices == ["Review the campaign", "Cancel the rest", "Resume"], choices
+    ann.check_accessibility()
     ann.press("Resume")
+    expect(ann.page.get_by_role("dialog")).to_contain_text(re.compile(r"\d+ messages? will be sent now"))
+    assert not ledger(held)
+    ann.press("Resume mail")
     ann.sees("The suspension has ended")
+    ann.open("/queue")
     # A proxy answers like this while the console is down.
     ann.page.route("**/queue", lambda route: route.fulfill(status=502))
     ann.sees("This page may be out of date")
@@ -331,8 +410,9 @@ def forms_change_what_they_say(admin):
 
     waiting = send("defer@gmail.example", "Later", campaign="later")
     admin.open(f"/messages/{waiting}")
-    admin.reloads_until("Retry all mail to gmail.example")
-    admin.press("Retry all mail to gmail.example")
+    admin.reloads_until("Retry now")
+    assert "postrider " not in admin.page.inner_text("main")
+    admin.press("Retry now")
     admin.sees("will be tried now")
     eventually("it is tried again", lambda: len(ledger("defer@gmail.example")) > 1)
     admin.open("/campaign?name=later")
@@ -362,12 +442,15 @@ def main():
         step(the_link_logs_in_once, admin, stranger)
         ann.log_in(step(add_a_domain_and_a_key, admin))
         step(find_a_bounce_and_lift_its_suppression, ann)
+        people.append(sam := Person(browser, timezone_id="Pacific/Auckland"))
+        step(support_finishes_its_job, sam)
         step(suspend_and_resume, ann)
         step(hostile_texts_are_only_text, admin, Trap())
         message = step(hostile_mail_loads_nothing, admin, Trap())
         step(every_page_is_accessible, admin, message)
         step(others_get_nothing, admin, ann, stranger, Trap(), message)
         step(forms_change_what_they_say, admin)
+        step(suppressions_go_in_and_out, admin)
         faults = [fault for person in people for fault in person.faults]
         assert not faults, faults
 

@@ -16,6 +16,7 @@ const SELECT: &str = "
     SELECT at, id, tenant, is_admin, key_name, method, event FROM audit
     WHERE ($1 = '' OR tenant = $1) AND ($2 OR NOT is_admin) AND ($3 = '' OR key_name = $3)
       AND ($4 = '' OR lower($4) IN (lower(method), lower(split_part(method, '.', 1))))
+      AND NOT ($9 AND method IN ('Log.Search', 'Log.ListEvents', 'Messages.Watch', 'Suppressions.List'))
       AND at >= $5 AND (at, id) < ($6, $7)
     ORDER BY at DESC, id DESC LIMIT $8";
 const REMOVED_UNTIL: &str = "
@@ -55,6 +56,8 @@ pub struct AuditSearch {
     pub key_name: String,
     /// A method or a service, in any case. Empty: all.
     pub method: String,
+    /// Whether to leave out the calls that only search or list.
+    pub without_searches: bool,
     /// Only entries at or after this time.
     pub since: Timestamp,
     /// Only entries before this time and id.
@@ -85,6 +88,7 @@ impl MessageLog {
             &storable(search.before.0),
             &clean(&search.before.1),
             &i64::from(search.limit),
+            &search.without_searches,
         ];
         self.read(tenant, |client| async move {
             let rows = client.query(SELECT, values).await?;

@@ -67,7 +67,7 @@ pub use suppression::{
     SuppressionReason, SuppressionScope, SuppressionShard,
 };
 pub use tenant::{NameError, Tenant};
-pub use terminal::{escape_line, escape_lines, shell_flag, shell_operand};
+pub use terminal::{escape_line, escape_lines, shell_flag, shell_operand, spreadsheet_cell};
 pub use tlsa::Tlsa;
 pub use units::{ByteSize, Rate, UnitError, describe_rate, parse_duration, parse_nonzero_duration};
 

@@ -64,6 +64,16 @@ fn is_unsafe(c: char) -> bool {
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// `text` for a cell of a CSV file. Strangers write subjects, addresses and replies, and an apostrophe keeps a
+/// spreadsheet from running one as a formula.
+pub fn spreadsheet_cell(text: &str) -> String {
+    let text = escape_line(text);
+    match text.trim_start().starts_with(['=', '+', '-', '@']) {
+        true => format!("'{text}"),
+        false => text,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::process::Command;

@@ -132,7 +132,7 @@ fn a_campaign_is_blamed_before_its_class() {
     sender.send((Bulk, ""), 50, 0).send((Bulk, "spring"), 60, 30);
     assert_eq!(sender.found(), ["bulk spring"]);
     let (_, finding) = sender.results.findings(&sender.tenant).remove(0);
-    assert_eq!(finding.reason, "18 of 60 addresses are dead (30.00 %); the line is 5 %");
+    assert_eq!(finding.reason, "18 of 60 addresses are dead (30.00 %); the limit is 5 %");
     // Some mail is on its way when the pause begins.
     sender.send((Bulk, "spring"), 500, 30).send((Bulk, "summer"), 200, 1);
     assert_eq!(sender.found(), ["bulk spring"]);

@@ -3,6 +3,8 @@
 const REFRESH_MS = 4000;
 const TAIL_MS = 1000;
 const TAIL_ROWS = 200;
+// The console reads forms of up to 32 KiB.
+const PART_BYTES = 28000;
 
 const find = (selector, root = document) => root.querySelector(selector);
 const parse = (text) => new DOMParser().parseFromString(text, "text/html");
@@ -18,6 +20,12 @@ function withLocalTimes(root) {
     if ("local" in time.dataset) time.textContent = brief.format(at);
   }
   return root;
+}
+
+// The server cuts days in this zone. It uses the offset if it does not know the name.
+function tellZone() {
+  const offset = new Intl.DateTimeFormat("en", { timeZoneName: "longOffset" }).format().split("GMT")[1] || "+00:00";
+  document.cookie = `postrider_zone=${brief.resolvedOptions().timeZone}|${offset}; path=/; max-age=31536000; samesite=lax`;
 }
 
 function announce(text) {
@@ -37,12 +45,30 @@ async function copy(button) {
   button.classList.remove("copied");
 }
 
+// The bodies that carry a form. A file takes several, each with its first line and some of the others.
+async function* bodies(form) {
+  const input = find("[type=file]", form);
+  if (!input) return yield new URLSearchParams(new FormData(form));
+  const [first, ...lines] = (await input.files[0].text()).split(/\r\n|\r|\n/);
+  const size = (line) => new URLSearchParams({ line }).toString().length;
+  let end = 0;
+  do {
+    const skipped = end;
+    for (let bytes = size(first); end < lines.length && (end === skipped || bytes + size(lines[end]) < PART_BYTES); ) bytes += size(lines[end++]);
+    yield new URLSearchParams({ skipped, [input.name]: [first, ...lines.slice(skipped, end)].join("\n") });
+  } while (end < lines.length);
+}
+
 // Sends a form without leaving the page, so that an error appears beside what was typed.
 async function send(form) {
   const complain = (text) => (find("[role=alert]", form) ? (find("[role=alert]", form).textContent = text) : announce(text));
   form.ariaBusy = "true";
   try {
-    const response = await fetch(form.getAttribute("action"), { method: "POST", body: new URLSearchParams(new FormData(form)) });
+    let response;
+    for await (const body of bodies(form)) {
+      response = await fetch(form.getAttribute("action"), { method: "POST", body });
+      if (!response.ok) break;
+    }
     const page = parse(await response.text());
     if (!response.ok && !response.redirected) return complain((find(".empty p, [role=alert]", page) ?? page.body).textContent);
     if (response.redirected && response.url !== location.href) {
@@ -133,6 +159,7 @@ addEventListener("keydown", (event) => {
 // An entry of the history that `send` has made has no page of its own. The link that skips to the content makes one, too.
 addEventListener("popstate", () => location.hash || location.reload());
 
+tellZone();
 withLocalTimes(document);
 repeat(refresh, REFRESH_MS);
 repeat(tail, TAIL_MS);

@@ -10,6 +10,7 @@ mod view;
 mod assets;
 mod client;
 pub mod config;
+mod download;
 mod frame;
 mod in_progress;
 mod login;
@@ -23,5 +24,6 @@ mod service;
 mod session;
 mod story;
 mod visit;
+mod zone;
 
 pub use service::{Console, Deps};

@@ -1,13 +1,21 @@
 //! The language of the search box: `ann@example.com status:bounced campaign:"Spring sale"`.
 
+pub(crate) mod days;
+
 use api::v1::{BounceClass, Class, LogStatus, SearchRequest};
+use model::{Address, Domain};
 use tonic::Status;
 
+use self::days::Calendar;
+
 /// Each filter, with an example of its value.
-pub(crate) const FILTERS: [(&str, &str); 12] = [
-    ("to", "ann@example.com, or @example.com for a whole domain"),
+pub(crate) const FILTERS: [(&str, &str); 15] = [
+    ("to", "ann@example.com, its beginning, or @example.com for a whole domain"),
     ("from", "orders@shop.example"),
     ("subject", "\"your receipt\""),
+    ("day", "2027-01-31, today, yesterday, tuesday, or 2027-01-01..2027-01-31"),
+    ("since", "2027-01-31 or monday, the first day"),
+    ("until", "2027-01-31 or friday, the last day"),
     ("status", "waiting, delivered, bounced, complained, opened, …"),
     ("reason", "invalid_recipient, mailbox_full, reputation, …"),
     ("campaign", "spring-sale"),
@@ -27,9 +35,43 @@ pub(crate) fn term(name: &str, value: &str) -> String {
     }
 }
 
-/// Reads the text of the box. A word without a filter's name is a Message-ID in angle brackets, an address, or a part
-/// of the subject. After a name, angle brackets hold an address, as mail programs copy it.
-pub(crate) fn parse(text: &str) -> Result<SearchRequest, Status> {
+/// One way to understand the text of the box.
+#[derive(Debug, Clone)]
+pub(crate) struct Reading {
+    /// Its name in the URL, and in "Search ... instead".
+    pub(crate) name: &'static str,
+    pub(crate) request: SearchRequest,
+}
+
+/// What the text of the box can mean, the most likely first. There is at least one reading.
+pub(crate) fn readings(text: &str, calendar: &Calendar<'_>) -> Result<Vec<Reading>, Status> {
+    let typed = parse(text, calendar)?;
+    let is_one_word =
+        typed.recipient.is_empty() && !typed.subject.contains(' ') && !text.contains("subject:");
+    let mut rest = typed.clone();
+    let word = std::mem::take(if is_one_word { &mut rest.subject } else { &mut rest.recipient });
+    if word.is_empty() || word.starts_with(['@', '*']) {
+        return Ok(vec![Reading { name: "messages", request: typed }]);
+    }
+    let is_address = word.contains('@') && Address::accept(&word).is_ok();
+    let is_domain = word.contains('.') && !word.contains('@') && word.parse::<Domain>().is_ok();
+    let to = |recipient: String| SearchRequest { recipient, ..rest.clone() };
+    let beginning = SearchRequest { recipient_prefix: word.clone(), ..rest.clone() };
+    let all = [
+        ("this address", is_address.then(|| to(word.clone()))),
+        ("addresses", Some(beginning)),
+        ("domains", is_domain.then(|| to(format!("@{word}")))),
+        ("subjects", is_one_word.then_some(typed)),
+    ];
+    Ok(all
+        .into_iter()
+        .filter_map(|(name, request)| Some(Reading { name, request: request? }))
+        .collect())
+}
+
+/// Sorts the words into fields. One without a filter's name is a Message-ID in angle brackets, an address, a date, or a
+/// part of the subject. After a name, angle brackets hold an address, as mail programs copy it.
+fn parse(text: &str, calendar: &Calendar<'_>) -> Result<SearchRequest, Status> {
     let mut request = SearchRequest::default();
     let (mut subject, mut plain) = (Vec::new(), 0);
     for word in split(text) {
@@ -45,6 +87,7 @@ pub(crate) fn parse(text: &str) -> Result<SearchRequest, Status> {
                 let reason = BounceClass::from_str_name(&constant("BOUNCE_CLASS", &value));
                 request.set_bounce_class(reason.ok_or_else(|| unknown(name, &value))?);
             }
+            "day" | "since" | "until" => calendar.limit(&mut request, name, &value)?,
             "campaign" => request.campaign = Some(value),
             "tag" => request.tags.push(value),
             "class" => {
@@ -63,6 +106,7 @@ pub(crate) fn parse(text: &str) -> Result<SearchRequest, Status> {
                 }
             }
             _ if word.contains('@') && word.len() > 1 => request.recipient = word,
+            _ if days::is_date(&word) => calendar.limit(&mut request, "day", &word)?,
             _ => {
                 subject.push(word);
                 plain = plain_before + 1;
@@ -118,6 +162,53 @@ fn split(text: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::zone::Zone;
+
+    /// On Sunday, December 27, 2026, an hour east of UTC.
+    fn with_calendar<T>(read: impl FnOnce(&Calendar<'_>) -> T) -> T {
+        let zone = Zone::named("+01:00").unwrap();
+        read(&Calendar { zone: &zone, now: "2026-12-26T23:30:00Z".parse().unwrap() })
+    }
+
+    fn parse(text: &str) -> Result<SearchRequest, Status> {
+        with_calendar(|calendar| super::parse(text, calendar))
+    }
+
+    #[test]
+    fn a_word_is_read_in_every_way_that_it_can_be_meant() {
+        for (text, expected) in [
+            ("ann", "addresses, subjects"),
+            ("gmail.com status:bounced", "addresses, domains, subjects"),
+            ("to:ann.lee", "addresses, domains"),
+            ("ann@", "addresses"),
+            ("ann@gmail.com", "this address, addresses"),
+            ("@gmail.com", "messages"),
+            ("subject:ann", "messages"),
+            ("your receipt", "messages"),
+            ("", "messages"),
+        ] {
+            let all = with_calendar(|calendar| readings(text, calendar)).unwrap();
+            assert_eq!(Vec::from_iter(all.iter().map(|it| it.name)).join(", "), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn days_are_those_of_the_viewer() {
+        for (text, since, until) in [
+            ("day:today", "26T23", "27T23"),
+            ("day:Tuesday", "21T23", "22T23"),
+            ("2026-12-20", "19T23", "20T23"),
+            ("2026-12-20..2026-12-22", "19T23", "22T23"),
+            ("since:2026-12-20 until:yesterday", "19T23", "26T23"),
+        ] {
+            let time = |hour: &str| {
+                Some(api::timestamp_to_wire(format!("2026-12-{hour}:00:00Z").parse().unwrap()))
+            };
+            let request = parse(text).unwrap();
+            assert_eq!((request.since, request.until), (time(since), time(until)), "{text}");
+        }
+        assert!(parse("day:soon").unwrap_err().message().contains("yesterday"));
+    }
 
     #[test]
     fn plain_words_are_an_address_or_a_subject() {

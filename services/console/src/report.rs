@@ -4,22 +4,25 @@ use std::collections::HashMap;
 
 use api::json::short;
 use api::v1::{
-    Counts, Dimension, Interval, LogCoverage, Share, StatisticsRequest, StatisticsResponse,
-    StatisticsRow,
+    BounceClass, Counts, Dimension, GuardPolicy, Interval, LogCoverage, Share, StatisticsRequest,
+    StatisticsResponse, StatisticsRow,
 };
+use jiff::Span;
 use model::Timestamp;
 use tonic::Status;
 
 use crate::query::term;
 use crate::view::Column::{Main, Number, Prose};
 use crate::view::{
-    Bar, Card, Chart, Html, Icon, Table, Tone, Unit, Url, empty, link, meter, muted, notice,
-    number, percent, tabs, tile, tiles, time, words,
+    Bar, Card, Chart, Column, Html, Icon, Table, Tone, Unit, Url, badge, empty, link, meter, muted,
+    notice, number, percent, tabs, tile, tiles, time, words,
 };
 use crate::visit::Visit;
 
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
+/// A rate from this share of its line on is near it.
+const NEAR: f64 = 0.8;
 
 /// A time range that ends now: its name in the URL and for people, and the length and the number of its periods.
 type Range = (&'static str, &'static str, i64, i64);
@@ -31,16 +34,31 @@ pub(crate) const RANGES: [Range; 4] = [
     ("90d", "90 days", DAY, 90),
 ];
 
-/// The start of a range's first period, in Unix seconds.
-pub(crate) fn start((_, _, length, periods): Range, now: Timestamp) -> i64 {
-    (now.as_second() / length + 1 - periods) * length
+/// The starts of a range's periods, and the end of the last.
+fn bounds((_, _, length, periods): Range, visit: &Visit) -> Vec<Timestamp> {
+    let today = visit.zone.date(visit.now);
+    let bound = |back: i64| match length {
+        HOUR => Timestamp::from_second(hour_of(visit.now) - back * HOUR).unwrap_or_default(),
+        _ => visit.zone.midnight(today.saturating_sub(Span::new().days(back))),
+    };
+    (-1..periods).rev().map(bound).collect()
+}
+
+/// The first hour that counts for a range, in Unix seconds.
+pub(crate) fn start(range: Range, visit: &Visit) -> i64 {
+    bounds(range, visit).first().copied().map_or(0, hour_of)
+}
+
+/// The start of the hour of UTC that contains `time`, in Unix seconds. Mail is counted by these hours.
+fn hour_of(time: Timestamp) -> i64 {
+    time.as_second() / HOUR * HOUR
 }
 
 pub(crate) fn at(seconds: i64) -> prost_types::Timestamp {
     prost_types::Timestamp { seconds, nanos: 0 }
 }
 
-/// The mail of a tenant in a time range, or that of one of its campaigns.
+/// The mail of a tenant in a time range, or all mail of one of its campaigns.
 pub(crate) struct Report<'a> {
     visit: &'a Visit,
     range: Range,
@@ -75,6 +93,17 @@ impl<'a> Report<'a> {
         self.ask(StatisticsRequest { interval: interval.into(), ..Default::default() }).await
     }
 
+    /// The total of the same length of time before the range. `None` if it is not known, or has no mail.
+    pub(crate) async fn before(&self) -> Option<Counts> {
+        let (start, (_, _, length, periods)) = (start(self.range, self.visit), self.range);
+        let request = StatisticsRequest {
+            since: Some(at(start - length * periods)),
+            until: Some(at(start)),
+            ..Default::default()
+        };
+        self.ask(request).await.ok()?.total.filter(|total| total.accepted > 0)
+    }
+
     /// Counts of the whole range, by `dimension`.
     pub(crate) async fn by(&self, dimension: Dimension) -> Result<StatisticsResponse, Status> {
         self.ask(StatisticsRequest { group_by: vec![dimension.into()], ..Default::default() }).await
@@ -84,9 +113,11 @@ impl<'a> Report<'a> {
         &self,
         request: StatisticsRequest,
     ) -> Result<StatisticsResponse, Status> {
+        let first = bounds(self.range, self.visit).first().copied().map(api::timestamp_to_wire);
         let request = StatisticsRequest {
             tenant: self.visit.tenant.clone(),
-            since: Some(at(start(self.range, self.visit.now))),
+            since: request.since.or(first).filter(|_| self.campaign.is_none()),
+            time_zone: self.visit.zone.name.clone(),
             campaign: self.campaign.clone(),
             ..request
         };
@@ -95,7 +126,8 @@ impl<'a> Report<'a> {
 
     /// The search for the mail of this report that also has `status` and `filter`. Both can be empty.
     pub(crate) fn messages(&self, status: &str, filter: &str) -> Url {
-        self.search(status, filter).with("range", self.range.0)
+        self.search(status, filter)
+            .with("range", if self.campaign.is_some() { "all" } else { self.range.0 })
     }
 
     fn search(&self, status: &str, filter: &str) -> Url {
@@ -105,25 +137,36 @@ impl<'a> Report<'a> {
         url.with_some("status", status)
     }
 
-    pub(crate) fn tiles(&self, total: &Counts) -> Html {
-        let rate = |name: &str, status: &str, part: u64, whole: u64| {
-            let note = format!("{} of {}", number(part), number(whole));
-            tile(self.messages(status, ""), name, &percent(part, whole), note)
+    /// The figures of `total`. Its rates are compared with those `before`.
+    pub(crate) fn tiles(&self, total: &Counts, before: Option<&Counts>) -> Html {
+        let shares = |counts: &Counts| {
+            let [bounces, complaints] = rates(counts);
+            let of_delivered = |part: u64| Share { part, whole: counts.delivered };
+            [
+                ("Delivered", "delivered", Share { part: counts.delivered, ..bounces }),
+                ("Bounced", "bounced", bounces),
+                ("Complaints", "complained", complaints),
+                ("Unsubscribed", "unsubscribed", of_delivered(counts.unsubscribed)),
+                ("Opened", "opened", of_delivered(counts.opened)),
+                ("Clicked", "clicked", of_delivered(counts.clicked)),
+            ]
         };
         let waiting = match waiting(total) {
             0 => "none is waiting".into(),
             waiting => format!("{} waiting", number(waiting)),
         };
-        let [bounces, complaints] = rates(total);
-        let mut shown = vec![
-            tile(self.messages("accepted", ""), "Accepted", &number(total.accepted), waiting),
-            rate("Delivered", "delivered", total.delivered, bounces.whole),
-            rate("Bounced", "bounced", bounces.part, bounces.whole),
-            rate("Complaints", "complained", complaints.part, complaints.whole),
-        ];
-        if total.opened + total.clicked > 0 {
-            shown.push(rate("Opened", "opened", total.opened, total.delivered));
-            shown.push(rate("Clicked", "clicked", total.clicked, total.delivered));
+        let mut shown =
+            vec![tile(self.messages("accepted", ""), "Accepted", &number(total.accepted), waiting)];
+        let known = if total.opened + total.clicked > 0 { 6 } else { 4 };
+        for (index, (name, status, Share { part, whole })) in
+            shares(total).into_iter().enumerate().take(known)
+        {
+            let earlier = before.map(|counts| shares(counts)[index].2).filter(|it| it.whole > 0);
+            let earlier = earlier.map(|it| {
+                html!("<br>{} in the {} before", percent(it.part, it.whole), self.range.1)
+            });
+            let note = html!("{} of {}{}", number(part), number(whole), Html::all(earlier));
+            shown.push(tile(self.messages(status, ""), name, &percent(part, whole), note));
         }
         tiles(shown)
     }
@@ -139,7 +182,8 @@ impl<'a> Report<'a> {
             values.map(|value| value as f64).to_vec()
         });
         let period = if self.range.2 == HOUR { "hour" } else { "day" };
-        let note = format!("Recipients by the {period} in which their mail was accepted, in UTC.");
+        let zone = self.visit.zone.note(self.visit.now);
+        let note = format!("Recipients by the {period} in which their mail was accepted. {zone}");
         Card::new("Volume").note(note).with(Chart {
             unit: Unit::Count,
             series: vec![
@@ -162,44 +206,63 @@ impl<'a> Report<'a> {
     ) -> Vec<Bar> {
         let known = rows.iter().filter_map(|row| Some((row.period?.seconds, row.counts.as_ref()?)));
         let known: HashMap<i64, &Counts> = known.collect();
-        let (_, _, length, periods) = self.range;
-        let first = start(self.range, self.visit.now);
-        let bar = |seconds: i64| {
-            let [since, until] = [seconds, seconds + length]
-                .map(|end| Timestamp::from_second(end).unwrap_or_default());
+        let format = if self.range.2 == HOUR { "%H:%M" } else { "%b %-d" };
+        let bar = |ends: &[Timestamp]| {
+            let [since, until] = [ends[0], ends[1]]
+                .map(|end| Timestamp::from_second(hour_of(end)).unwrap_or_default());
             let url = self.search(status, "").with("since", &since.to_string());
             Bar {
-                label: since.strftime(if length == HOUR { "%H:00" } else { "%b %-d" }).to_string(),
+                label: self.visit.zone.format(ends[0], format),
                 url: url.with("until", &until.to_string()),
-                values: values(known.get(&seconds).copied().unwrap_or(&Counts::default())),
+                values: values(
+                    known.get(&ends[0].as_second()).copied().unwrap_or(&Counts::default()),
+                ),
             }
         };
-        (0..periods).map(|index| bar(first + index * length)).collect()
+        bounds(self.range, self.visit).windows(2).map(bar).collect()
     }
 
-    /// A row of rates for each group. A group has its name, the filter that finds its mail, and its counts.
-    pub(crate) fn table(&self, name: &'static str, groups: Vec<(Html, String, Counts)>) -> Html {
+    /// A row of rates for each group. A group has its cells under `names`, the filter that finds its mail, and its
+    /// counts. A rate is marked if it is near a line of `policy`, or above.
+    pub(crate) fn table(
+        &self,
+        names: &[Column],
+        groups: Vec<(Vec<Html>, String, Counts)>,
+        policy: &GuardPolicy,
+    ) -> Html {
         let is_tracked = groups.iter().any(|(_, _, counts)| counts.opened + counts.clicked > 0);
-        let mut columns = vec![Main(name)];
-        columns.extend(["Accepted", "Waiting", "Delivered", "Bounced", "Complaints"].map(Number));
+        let mut columns = names.to_vec();
+        columns.extend(
+            ["Accepted", "Waiting", "Delivered", "Bounced", "Complaints", "Unsubscribed"]
+                .map(Number),
+        );
         columns.extend(["Opened", "Clicked"].map(Number).into_iter().filter(|_| is_tracked));
-        let rows = groups.into_iter().map(|(name, filter, counts)| {
-            let cell = |status: &str, part: u64, text: String| match part {
+        let rows = groups.into_iter().map(|(mut cells, filter, counts)| {
+            let cell = |status: &str, part: u64, text: Html| match part {
                 0 => muted(text),
                 _ => link(self.messages(status, &filter), text),
             };
-            let rate = |status, part, whole| cell(status, part, percent(part, whole));
+            let amount = |status: &str, part: u64| cell(status, part, number(part).into());
+            let rate = |status: &str, part: u64, whole: u64| {
+                cell(status, part, percent(part, whole).into())
+            };
             let [bounces, complaints] = rates(&counts);
-            vec![
-                name,
-                cell("accepted", counts.accepted, number(counts.accepted)),
-                cell("waiting", waiting(&counts), number(waiting(&counts))),
+            let dead = Share { part: dead_addresses(&counts), ..bounces };
+            cells.extend([
+                amount("accepted", counts.accepted),
+                amount("waiting", waiting(&counts)),
                 rate("delivered", counts.delivered, bounces.whole),
-                rate("bounced", bounces.part, bounces.whole),
-                rate("complained", complaints.part, complaints.whole),
+                cell("bounced", bounces.part, marked(bounces, dead, policy.dead_address_percent)),
+                cell(
+                    "complained",
+                    complaints.part,
+                    marked(complaints, complaints, policy.complaint_percent),
+                ),
+                rate("unsubscribed", counts.unsubscribed, counts.delivered),
                 rate("opened", counts.opened, counts.delivered),
                 rate("clicked", counts.clicked, counts.delivered),
-            ]
+            ]);
+            cells
         });
         Table::new(&columns, rows).or(no_mail())
     }
@@ -215,12 +278,17 @@ impl<'a> Report<'a> {
         rows.sort_by_key(|row| {
             std::cmp::Reverse(row.counts.as_ref().map(|counts| counts.recipients))
         });
+        let unnamed = if ["provider", "source"].contains(&filter) {
+            "No server reached"
+        } else {
+            "Not known"
+        };
         let group = |row: StatisticsRow| {
             let value = value(&row);
-            let name = if value.is_empty() { muted("None") } else { (&value).into() };
-            (name, term(filter, &value), row.counts.unwrap_or_default())
+            let name = if value.is_empty() { muted(unnamed) } else { (&value).into() };
+            (vec![name], term(filter, &value), row.counts.unwrap_or_default())
         };
-        self.table(name, rows.into_iter().map(group).collect())
+        self.table(&[Main(name)], rows.into_iter().map(group).collect(), &GuardPolicy::default())
     }
 
     pub(crate) fn bounce_reasons(&self, total: &Counts) -> Card {
@@ -228,7 +296,8 @@ impl<'a> Report<'a> {
             let constant = reason.bounce_class().as_str_name();
             let url = self.messages("bounced", &term("reason", &short(constant, "BOUNCE_CLASS_")));
             parts![
-                words(constant, "BOUNCE_CLASS_"),
+                words(constant, "BOUNCE_CLASS_")
+                    .replace("Unspecified", "Other, such as a forwarding address"),
                 meter(Tone::Bad, reason.recipients, total.bounced),
                 link(url, number(reason.recipients)),
             ]
@@ -248,7 +317,28 @@ fn rates(counts: &Counts) -> [Share; 2] {
     [counts.bounce_rate, counts.complaint_rate].map(Option::unwrap_or_default)
 }
 
-fn waiting(counts: &Counts) -> u64 {
+fn dead_addresses(counts: &Counts) -> u64 {
+    let dead =
+        [BounceClass::InvalidRecipient, BounceClass::InactiveMailbox, BounceClass::BadDomain];
+    let reasons = counts.bounce_reasons.iter();
+    reasons
+        .filter(|reason| dead.contains(&reason.bounce_class()))
+        .map(|reason| reason.recipients)
+        .sum()
+}
+
+/// The rate `shown`. It is marked if the part of it that the guard `judged` is near `line`, which is in per cent.
+fn marked(shown: Share, judged: Share, line: Option<f64>) -> Html {
+    let text = percent(shown.part, shown.whole);
+    let rate = 100.0 * judged.part as f64 / judged.whole.max(1) as f64;
+    match line.filter(|line| *line > 0.0) {
+        Some(line) if rate > line => badge(Tone::Bad, &format!("{text}, high")),
+        Some(line) if rate >= line * NEAR => badge(Tone::Warning, &format!("{text}, near limit")),
+        Some(_) | None => text.into(),
+    }
+}
+
+pub(crate) fn waiting(counts: &Counts) -> u64 {
     counts.queued + counts.deferred
 }
 

@@ -1,10 +1,10 @@
 //! Tells what happened to a message, in plain words.
 
-use api::v1::{BounceClass, Event, EventKind, Hop};
+use api::v1::{BounceClass, Cause, Event, EventKind, Explanation, Hop};
 use classify::{Classifier, Refusal};
 use model::Provider;
 
-use crate::view::{sentence, words};
+use crate::view::{plain, sentence, words};
 
 /// "Delivered".
 pub(crate) fn name(event: &Event) -> String {
@@ -20,7 +20,7 @@ pub(crate) fn reply(event: &Event) -> String {
             parts.replace("  ", " ")
         }
         (None, Some(engagement)) => engagement.url.clone(),
-        (None, None) => event.detail.clone(),
+        (None, None) => plain(&event.detail),
     }
 }
 
@@ -31,6 +31,9 @@ pub(crate) fn meaning(event: &Event, classifier: &Classifier) -> String {
     let text = match event.kind() {
         EventKind::Deferred if is_policy && !event.detail.is_empty() => {
             return format!("The message waits: {}.", event.detail);
+        }
+        EventKind::Bounced if !event.report_id.is_empty() && !event.detail.is_empty() => {
+            event.detail.as_str()
         }
         EventKind::Deferred | EventKind::Bounced if event.reply.is_some() => {
             let provider = event.hop.as_ref().map(|hop| Provider::new(&hop.provider));
@@ -62,6 +65,28 @@ pub(crate) fn meaning(event: &Event, classifier: &Classifier) -> String {
     sentence(text)
 }
 
+/// Why a job waits. After a failed attempt, that is the cause of the failure.
+pub(crate) fn reason(why: &Explanation) -> String {
+    let failure = [&why.meaning, &why.last_reply].into_iter().find(|text| !text.is_empty());
+    match failure.filter(|_| why.cause() == Cause::Retry) {
+        Some(failure) => sentence(failure),
+        None => {
+            let mut awaited = why.waits_for.clone();
+            if let Some(first) = awaited.get_mut(..1) {
+                first.make_ascii_lowercase();
+            }
+            sentence(&format!("it waits for {awaited}"))
+        }
+    }
+}
+
+/// A `remedy` of the API without the sentences that name a command. The page has a button or a link for those.
+pub(crate) fn advice(remedy: &str) -> String {
+    let sentences =
+        remedy.split_inclusive(". ").filter(|sentence| !sentence.contains("postrider "));
+    Vec::from_iter(sentences).concat().trim_end().to_owned()
+}
+
 /// The attempt and its connection: "Attempt 2 · mx.example.com 192.0.2.1 · TLSv1.3 · source: eu-1".
 pub(crate) fn circumstances(event: &Event) -> String {
     let mut parts = Vec::new();
@@ -88,5 +113,26 @@ fn encryption(hop: &Hop) -> String {
         None => "no TLS".into(),
         Some(version) if hop.tls_verification.is_empty() => version.into(),
         Some(version) => format!("{version}, certificate not verified"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_begins_with_its_reason_and_names_no_command() {
+        let mut why = Explanation {
+            cause: Cause::Retry.into(),
+            waits_for: "Its turn.".into(),
+            last_reply: "connection refused (os error 111)".into(),
+            ..Explanation::default()
+        };
+        assert_eq!(reason(&why), "Connection refused.");
+        why.set_cause(Cause::Turn);
+        assert_eq!(reason(&why), "It waits for its turn.");
+        let remedy =
+            "It is retried automatically. To retry now: postrider retry --domain a.example";
+        assert_eq!(advice(remedy), "It is retried automatically.");
     }
 }

@@ -44,10 +44,11 @@ pub(crate) use self::chart::{Bar, Chart, Unit};
 pub(crate) use self::form::{Field, Form, Look};
 pub(crate) use self::icon::Icon;
 pub(crate) use self::inline::{
-    Tone, ago, badge, button, code, copyable, link, meter, muted, snippet, stack, status, tag, time,
+    Tone, ago, badge, button, code, copyable, link, meter, muted, snippet, stack, status, tag,
+    time, with_times,
 };
 pub(crate) use self::table::{Column, Table};
-pub(crate) use self::text::{capital, count, number, percent, sentence, size, span, words};
+pub(crate) use self::text::{capital, count, number, percent, plain, sentence, size, span, words};
 pub(crate) use self::url::Url;
 
 /// Markup that is safe to put into an element, or into an attribute in double quotes if it was made from text.

@@ -24,6 +24,7 @@ use crate::client::Client;
 use crate::in_progress::InProgress;
 use crate::session::Sessions;
 use crate::view::Url;
+use crate::zone::Zone;
 
 /// The number of tenants in the menu. The page of tenants has all.
 const MENU_TENANTS: i32 = 20;
@@ -63,6 +64,7 @@ pub(crate) struct Visit {
     /// The current problems that the key may see.
     pub(crate) problems: ListProblemsResponse,
     pub(crate) now: Timestamp,
+    pub(crate) zone: Zone,
     /// Whether the browser says that the answer will fill a window, and not a frame.
     pub(crate) fills_window: bool,
     path: String,
@@ -94,6 +96,7 @@ impl Visit {
         let referer = referer.and_then(|referer| Uri::try_from(referer.as_bytes()).ok());
         let destination = request.headers().get("sec-fetch-dest");
         let fills_window = destination.is_some_and(|destination| destination == "document");
+        let zone = Zone::of(request.headers());
         let Query(query) = Query::<Pairs>::try_from_uri(request.uri()).map_err(unreadable)?;
         let mut fields = Pairs::new();
         if let Ok(parameters) = request.extract_parts::<RawPathParams>().await {
@@ -115,6 +118,7 @@ impl Visit {
             browser,
             tenants,
             problems,
+            zone,
             fills_window,
             path,
             referer,
@@ -166,10 +170,24 @@ impl Visit {
         }
     }
 
+    /// The URL of a page of `tenant`, which for an admin key can be another than that of this visit.
+    pub(crate) fn url_of(&self, tenant: &str, path: &str) -> Url {
+        match self.caller.is_admin && !tenant.is_empty() {
+            true => Url::new(path).with("tenant", tenant),
+            false => self.url(path),
+        }
+    }
+
     /// The page that has sent a form.
     pub(crate) fn came_from(&self) -> Url {
         let path = self.referer.as_ref().and_then(Uri::path_and_query);
         path.map_or_else(|| self.url("/"), |path| Url::own(path.as_str()))
+    }
+
+    /// The URL of another page, with the parameters of this one.
+    pub(crate) fn same_query(&self, path: &str) -> Url {
+        let kept = self.query.iter().filter(|(name, _)| name != "page");
+        kept.fold(Url::new(path), |url, (name, value)| url.with(name, value))
     }
 
     /// The URL of this page, from its beginning, with one parameter changed.

@@ -17,6 +17,8 @@ use tokens::{Purpose, Token};
 use self::found_tokens::Candidates;
 use crate::addressees::{Addressee, Addressees};
 
+const FORWARDED: &str = "the recipient forwards mail to another address, which has refused it; the recipient is not suppressed";
+
 /// The maximum bytes of a server's text in an event.
 const MAX_DETAIL_BYTES: usize = 500;
 
@@ -46,7 +48,7 @@ pub(crate) struct Finding {
     pub(crate) list: Option<String>,
     /// The refusal that a bounce reports.
     pub(crate) reply: Option<Reply>,
-    /// The text of any other report.
+    /// The text of any other report, or that the mail was forwarded.
     pub(crate) detail: String,
 }
 
@@ -148,7 +150,7 @@ impl Judge {
             recipient: own.and_then(address),
             list: None,
             reply: Some(reply),
-            detail: String::new(),
+            detail: if is_about_another { FORWARDED.to_owned() } else { String::new() },
         }))
     }
 }

@@ -135,7 +135,9 @@ impl Acceptor {
         };
         self.quotas.refund_refused(charge, &stored).await;
         let recipients = stored?;
-        let may_keep = screened.needs_jobs() && !origin.is_own_mail();
+        // Mail to suppressed addresses is kept too, so that it can be sent when the suppression is lifted.
+        let may_keep =
+            (screened.needs_jobs() || earlier == EarlierCall::None) && !origin.is_own_mail();
         if let Some(contents) = self.contents.as_ref().filter(|_| may_keep) {
             contents.keep(&draft, &submitted);
         }

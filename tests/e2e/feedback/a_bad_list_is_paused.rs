@@ -111,7 +111,7 @@ async fn a_campaign_stops_after_its_first_portion(cluster: &Cluster) -> anyhow::
     .await?;
     let selection = finding.selection.clone().unwrap_or_default();
     assert_eq!((&*selection.campaign, selection.class()), ("spring", Class::Bulk));
-    assert!(finding.is_paused && finding.reason.ends_with("the line is 5 %"), "{finding:?}");
+    assert!(finding.is_paused && finding.reason.ends_with("the limit is 5 %"), "{finding:?}");
 
     let events = "events --tenant acme --kind guard_paused --since 1h";
     eventually("the pause has an event", PATIENCE, async || {
@@ -160,7 +160,7 @@ async fn mail_without_labels_is_paused_by_choice(cluster: &mut Cluster) -> anyho
     submit_all(&api, list.by_ref().take(200), drop).await?;
     let warning =
         eventually("a warning", PATIENCE, async || Ok(findings(&api).await?.pop())).await?;
-    assert!(!warning.is_paused && warning.reason.ends_with("the line is 10 %"), "{warning:?}");
+    assert!(!warning.is_paused && warning.reason.ends_with("the limit is 10 %"), "{warning:?}");
 
     // A second process takes over from one that stops, and is killed with counts that it has not stored.
     cluster.another_ingest().await?;

@@ -250,7 +250,7 @@ impl Judged {
             shares.find(|(share, line)| share.against(Line::percent(*line)) == Standing::Above)?;
         Some(Finding {
             at: now,
-            reason: format!("{share}; the line is {line} %"),
+            reason: format!("{share}; the limit is {line} %"),
             is_pause: policy.pauses(class),
             is_carried_out: false,
         })

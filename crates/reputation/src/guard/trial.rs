@@ -70,7 +70,7 @@ impl Trial {
             size: results.waiting() / u64::from(hold.sample_one_in),
             hold,
             reason: format!(
-                "{share}; the line is {line} %; only this backlog is held, and later mail is sent"
+                "{share}; the limit is {line} %; only this backlog is held, and later mail is sent"
             ),
             line,
             began_at: now,

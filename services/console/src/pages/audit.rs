@@ -6,17 +6,19 @@ use super::{Outcome, PAGE_SIZE, next_page};
 use crate::problem;
 use crate::view::Column::{Aside, Label, Main, Prose, Text};
 use crate::view::{
-    Card, Html, Icon, Page, Table, Tone, badge, button, count, empty, link, notice, stack, tag,
-    time, words,
+    Card, Html, Icon, Page, Table, Tone, badge, button, capital, count, empty, link, notice, stack,
+    tabs, tag, time, words,
 };
 use crate::visit::Visit;
 
 pub(crate) async fn list(visit: Visit) -> Outcome {
+    let shows_searches = visit.text("show") == "all";
     let request = ListAuditEntriesRequest {
         key_name: visit.text("key"),
         method: visit.text("call"),
         page_token: visit.text("page"),
         page_size: PAGE_SIZE,
+        without_searches: !shows_searches,
         ..Default::default()
     };
     let is_filtered = !request.key_name.is_empty() || !request.method.is_empty();
@@ -26,7 +28,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
             let listed = listed.into_inner();
             removed_until = listed.removed_until;
             let columns =
-                [Main("Call"), Label("Result"), Text("Key"), Prose("Request"), Aside("Time")];
+                [Main("Action"), Label("Result"), Text("Key"), Prose("Details"), Aside("Time")];
             Table::new(&columns, listed.entries.into_iter().map(|event| row(&visit, event)))
                 .next_page(next_page(&visit, &listed.next_page_token))
                 .or(empty(Icon::LIST, "No entries", "They appear a few seconds after their calls."))
@@ -36,6 +38,13 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     let page = Page::new("Audit trail")
         .lead("Who changed something, exported addresses, or read a message.")
         .actions(is_filtered.then(|| button(visit.url("/audit"), "Show all")))
+        .actions([tabs(
+            "Entries",
+            [
+                ("Without searches", visit.here_with("show", ""), !shows_searches),
+                ("With searches", visit.here_with("show", "all"), shows_searches),
+            ],
+        )])
         .with_all(removed_until.map(|until| {
             let text = html!("It lacks entries before {}.", time(Some(until)));
             notice(Tone::Warning, "The audit trail has reached its size limit", text)
@@ -62,10 +71,38 @@ fn row(visit: &Visit, event: Event) -> Vec<Html> {
     let key = link(visit.here_with("key", &entry.key_name), &entry.key_name);
     let role = if entry.is_admin { "admin key, " } else { "" };
     parts![
-        stack(link(visit.here_with("call", &entry.method), &entry.method), &entry.tenant),
+        stack(link(visit.here_with("call", &entry.method), action(&entry.method)), &entry.tenant),
         badge(tone, &words(&entry.result, "")),
         stack(key, format!("{role}{address}")),
         Html::all(fields.iter().map(|field| tag(field))),
         time(event.occurred_at),
     ]
+}
+
+/// A method in words. A verb alone gets its service as the object.
+fn action(method: &str) -> String {
+    let (service, name) = method.split_once('.').unwrap_or(("", method));
+    let object = match service {
+        _ if name.chars().filter(char::is_ascii_uppercase).count() > 1 => "",
+        "Operations" | "Submission" | "Messages" => "Mail",
+        "Erasure" => "Recipient",
+        service => service,
+    };
+    let mut text = String::new();
+    for letter in name.chars().chain(object.chars()) {
+        text.extend((letter.is_ascii_uppercase() && !text.is_empty()).then_some(' '));
+        text.push(letter.to_ascii_lowercase());
+    }
+    capital(&text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_method_reads_as_an_action() {
+        let actions = ["Admin.RotateDkim", "Log.Search", "Operations.Resume"].map(action);
+        assert_eq!(actions, ["Rotate DKIM", "Search log", "Resume mail"]);
+    }
 }

@@ -1,17 +1,30 @@
 //! The campaigns of a tenant, and one campaign as it goes out.
 
-use api::v1::{
-    Dimension, ListSuspensionsRequest, Scope, Selection, StatisticsRequest, StatisticsRow,
-};
+mod activity;
+mod state;
 
-use super::{Outcome, queue, statistics};
+use std::cmp::Reverse;
+
+use api::v1::{
+    Dimension, GetCampaignActivityRequest, ListSuspensionsRequest, Scope, Selection,
+    StatisticsRequest, StatisticsRow, Suspension,
+};
+use tonic::Status;
+
+use self::state::Campaign;
+use super::{Outcome, overview, queue, statistics};
 use crate::problem;
 use crate::query::term;
-use crate::report::{RANGES, Report, log_warnings, start};
-use crate::view::{Card, Html, Icon, Look, Page, Url, code, columns, empty, link, stack};
+use crate::report::{Report, log_warnings};
+use crate::view::Column::{Label, Main};
+use crate::view::{
+    Card, Html, Icon, Look, Page, Url, ago, code, columns, empty, link, stack, status,
+};
 use crate::visit::Visit;
 
 const MAX_CAMPAIGNS: i32 = 200;
+/// The page of a larger campaign is not loaded again by itself, because its activity is counted from all its rows.
+const MAX_LIVE_RECIPIENTS: u64 = 100_000;
 
 pub(super) fn url(visit: &Visit, name: &str) -> Url {
     visit.url("/campaign").with("name", name)
@@ -25,28 +38,31 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         limit: MAX_CAMPAIGNS,
         ..Default::default()
     };
-    let answer = match report.ask(request).await {
+    let (answer, suspensions, standing) =
+        tokio::join!(report.ask(request), suspensions(&visit), overview::standing(&visit));
+    let answer = match answer {
         Ok(answer) => answer,
         Err(status) => {
             return Ok(page.with(Card::new("").with(problem::log_block(&status))).into());
         }
     };
+    let suspensions = suspensions?;
     let named = answer.rows.into_iter().filter(|row| !row.campaign.is_empty());
-    let groups: Vec<_> = named
-        .map(|row| {
-            let url = url(&visit, &row.campaign)
-                .with("range", shortest_range(&row, &visit).unwrap_or(report.range_name()));
-            let name = link(url, stack(&row.campaign, days(&row)));
-            (name, term("campaign", &row.campaign), row.counts.unwrap_or_default())
-        })
-        .collect();
+    let mut campaigns = Vec::from_iter(named.map(|row| Campaign::new(&visit, row, &suspensions)));
+    campaigns.sort_by_key(|campaign| Reverse(campaign.began.map(|at| (at.seconds, at.nanos))));
+    let groups = Vec::from_iter(campaigns.into_iter().map(|campaign| {
+        let name = link(url(&visit, &campaign.name), stack(&campaign.name, &campaign.subject));
+        let state = stack(status(campaign.state()), ago(campaign.began, visit.now));
+        (vec![name, state], term("campaign", &campaign.name), campaign.counts)
+    }));
     let advice = html!(
         "Set the field {} when you submit mail, and its results appear here.",
         code("campaign")
     );
+    let policy = standing.and_then(|standing| standing.policy).unwrap_or_default();
     let table = match groups.is_empty() {
         true => empty(Icon::CAMPAIGN, "No campaigns in this time range", advice),
-        false => report.table("Campaign", groups),
+        false => report.table(&[Main("Campaign"), Label("State")], groups, &policy),
     };
     let page = match answer.is_truncated {
         true => {
@@ -58,69 +74,66 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     Ok(page.with(Card::new("").with(table)).into())
 }
 
-/// The name of the shortest time range that has all mail of `row`.
-fn shortest_range(row: &StatisticsRow, visit: &Visit) -> Option<&'static str> {
-    let first = row.first_hour?.seconds;
-    let range = RANGES.into_iter().find(|range| start(*range, visit.now) <= first);
-    range.map(|(name, ..)| name)
-}
-
-/// "Mar 3", or "Mar 3 to Mar 5".
-fn days(row: &StatisticsRow) -> String {
-    let hours = [row.first_hour, row.last_hour].into_iter().flatten();
-    let times = hours.filter_map(|hour| api::timestamp_from_wire(&hour));
-    let mut days: Vec<String> = times.map(|time| time.strftime("%b %-d").to_string()).collect();
-    days.dedup();
-    days.join(" to ")
-}
-
 pub(crate) async fn show(visit: Visit) -> Outcome {
     let name = visit.text("name");
     let report = Report::new(&visit, "30d", Some(name.clone()));
-    let mut operations = visit.api.operations();
-    let (over_time, providers, suspensions) = tokio::join!(
-        report.over_time(),
+    let request =
+        GetCampaignActivityRequest { tenant: visit.tenant.clone(), campaign: name.clone() };
+    let mut log = visit.api.log();
+    let (whole, providers, suspensions, activity) = tokio::join!(
+        report.by(Dimension::Campaign),
         report.by(Dimension::Provider),
-        operations.list_suspensions(ListSuspensionsRequest {})
+        suspensions(&visit),
+        log.get_campaign_activity(request)
     );
     let page = Page::new(&name).below("Campaigns", visit.url("/campaigns"));
-    let over_time = match over_time {
-        Ok(over_time) => over_time,
+    let mut whole = match whole {
+        Ok(whole) => whole,
         Err(status) => {
             return Ok(page.with(Card::new("").with(problem::log_block(&status))).into());
         }
     };
-    let mut suspensions = suspensions?.into_inner().suspensions;
-    suspensions.retain(|suspension| {
-        let is_ours = |it: &Selection| {
-            it.campaign == name && ["", visit.tenant.as_str()].contains(&it.tenant.as_str())
-        };
-        suspension.selection.as_ref().is_some_and(is_ours)
-    });
-    let total = over_time.total.unwrap_or_default();
-    let is_waiting = total.queued + total.deferred > 0;
+    let row = StatisticsRow { campaign: name.clone(), ..whole.rows.pop().unwrap_or_default() };
+    let campaign = Campaign::new(&visit, row, &suspensions?);
+    // The totals are worth showing without it.
+    let activity = activity.map(tonic::Response::into_inner);
+    let pace = activity.as_ref().map_or(0.0, |activity| activity.deliveries_per_second);
+    let total = &campaign.counts;
     let providers =
         report.groups("Provider", "provider", providers?.rows, |row| row.provider.clone());
     let page = page
-        .actions([report.range_tabs()])
-        .actions(controls(&visit, &name).into_iter().filter(|_| is_waiting))
-        .with_all(log_warnings(over_time.coverage.as_ref()))
-        .with_all(queue::suspensions(&visit, &suspensions))
-        .with(report.tiles(&total))
-        .with(report.volume(&over_time.rows))
+        .badge(status(campaign.state()))
+        .lead(&campaign.subject)
+        .actions(controls(&visit, &campaign))
+        .with_all(log_warnings(whole.coverage.as_ref()))
+        .with_all(queue::suspensions(&visit, &campaign.suspensions))
+        .with(campaign.progress(&visit, pace))
+        .with(report.tiles(total, None))
+        .with_all(activity::cards(&visit, &report, &activity))
         .with(Card::new("By provider").with(providers))
-        .with(columns(report.bounce_reasons(&total), statistics::delivery_times(&total)));
-    Ok(if is_waiting { page.live() } else { page }.into())
+        .with(columns(report.bounce_reasons(total), statistics::delivery_times(total)));
+    let is_live = campaign.waiting() > 0 && total.recipients <= MAX_LIVE_RECIPIENTS;
+    Ok(if is_live { page.live() } else { page }.into())
 }
 
-fn controls(visit: &Visit, campaign: &str) -> Vec<Html> {
-    if !visit.may(Scope::Send) {
+async fn suspensions(visit: &Visit) -> Result<Vec<Suspension>, Status> {
+    let listed = visit.api.operations().list_suspensions(ListSuspensionsRequest {}).await?;
+    Ok(listed.into_inner().suspensions)
+}
+
+fn controls(visit: &Visit, campaign: &Campaign) -> Vec<Html> {
+    if !visit.may(Scope::Send) || campaign.waiting() == 0 {
         return Vec::new();
     }
-    let selection =
-        Selection { tenant: visit.tenant.clone(), campaign: campaign.into(), ..Default::default() };
-    vec![
-        queue::suspend_form(visit, &selection).dialog("Suspend", Look::Plain),
-        queue::cancel_form(visit, &selection).dialog("Cancel the rest", Look::Danger),
-    ]
+    let selection = Selection {
+        tenant: visit.tenant.clone(),
+        campaign: campaign.name.clone(),
+        ..Default::default()
+    };
+    let cancel = queue::cancel_form(visit, &selection, Some(campaign.waiting()));
+    let suspend = campaign
+        .suspensions
+        .is_empty()
+        .then(|| queue::suspend_form(visit, &selection).dialog("Suspend", Look::Plain));
+    suspend.into_iter().chain([cancel.dialog("Cancel the rest", Look::Danger)]).collect()
 }

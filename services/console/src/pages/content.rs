@@ -52,11 +52,18 @@ pub(super) async fn card(visit: &Visit, view: &str) -> Card {
         _ => {
             let frame = html!(
                 r#"<iframe sandbox title="The message" src="{}"></iframe>"#,
-                url.clone().segment("html")
+                url.clone().segment("html").with_some("images", &visit.text("images"))
             );
-            ("Preview", "Remote and attached images, scripts and links are switched off.", frame)
+            let note = match shows_images(visit) {
+                true => "Attached images, scripts and links are switched off.",
+                false => {
+                    "Images, scripts and links are switched off. Loading images tells their servers that you looked."
+                }
+            };
+            ("Preview", note, frame)
         }
     };
+    let offers_images = title == "Preview" && !shows_images(visit);
     let cut = if content.is_truncated { "Only the beginning was kept." } else { "" };
     let attachments = content
         .attachments
@@ -65,9 +72,14 @@ pub(super) async fn card(visit: &Visit, view: &str) -> Card {
     let attachments = Table::new(&[Main("Attachment"), Text("Type"), Number("Size")], attachments);
     Card::new(title)
         .note(html!("{} {} It is deleted {}.", note, cut, ago(content.kept_until, visit.now)))
+        .actions(offers_images.then(|| button(visit.here_with("images", "remote"), "Load images")))
         .actions([button(url.segment("download"), "Download")])
         .with(attachments.or(Html::default()))
         .with(body)
+}
+
+fn shows_images(visit: &Visit) -> bool {
+    visit.text("images") == "remote"
 }
 
 pub(crate) async fn html(visit: Visit) -> Outcome {
@@ -78,7 +90,11 @@ pub(crate) async fn html(visit: Visit) -> Outcome {
         return Ok(Answer::Redirect(url.with("view", "preview")));
     }
     let page = format!("{PROLOGUE}{}", disarm(&content.html));
-    let policy = [(header::CONTENT_SECURITY_POLICY, POLICY)];
+    let policy = match shows_images(&visit) {
+        true => POLICY.replace("img-src data:", "img-src data: https:"),
+        false => POLICY.to_owned(),
+    };
+    let policy = [(header::CONTENT_SECURITY_POLICY, policy)];
     Ok(Answer::Other((policy, axum::response::Html(page)).into_response()))
 }
 

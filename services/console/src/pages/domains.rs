@@ -91,7 +91,7 @@ async fn page(visit: &Visit, domain: &SendingDomain) -> Page {
         }
         DomainState::Verified | DomainState::Unspecified => None,
     };
-    let records = domain.records.iter().chain(&domain.warnings).map(record);
+    let records = domain.records.iter().chain(&domain.warnings).map(|it| record(it, &domain.name));
     let page = Page::new(&domain.name)
         .below("Domains", visit.url("/domains"))
         .badge(state(domain))
@@ -103,7 +103,7 @@ async fn page(visit: &Visit, domain: &SendingDomain) -> Page {
     }
 }
 
-fn record(record: &DnsRecord) -> Card {
+fn record(record: &DnsRecord, domain: &str) -> Card {
     let (title, note) = match record.purpose() {
         RecordPurpose::Dkim if record.is_new => {
             ("New DKIM key", "It signs your mail once this record is found.")
@@ -123,7 +123,11 @@ fn record(record: &DnsRecord) -> Card {
         [only] if *only == record.value => muted("The same"),
         found => Html::all(found.iter().map(|text| html!("<div>{}</div>", code(text)))),
     };
-    let expected = (!record.value.is_empty()).then(|| copyable(&record.value));
+    // The forms of DNS providers have a field for the priority, and most add the domain to a name.
+    let of_mx = record.value.split_once(' ').filter(|_| record.r#type == "MX");
+    let (priority, value) = of_mx.unwrap_or(("", record.value.as_str()));
+    let short_name = record.name.strip_suffix(domain).and_then(|name| name.strip_suffix('.'));
+    let expected = (!value.is_empty()).then(|| copyable(value));
     Card::new(title)
         .note(note)
         .actions(
@@ -133,6 +137,8 @@ fn record(record: &DnsRecord) -> Card {
             ("Type", code(&record.r#type)),
             ("Name", copyable(&record.name)),
             (if was_checked { "Expected" } else { "Value" }, Html::all(expected)),
+            ("Priority", code(priority)),
+            ("Name without the domain", Html::all(short_name.map(copyable))),
             ("Found", found),
             ("Advice", sentence(&record.advice).into()),
             ("Remove after", time(record.remove_after)),

@@ -28,12 +28,16 @@ const MAX_ROWS: usize = 100;
 
 pub(crate) async fn show(visit: Visit) -> Outcome {
     let since = visit.now.as_second() - LOOK_BACK_SECONDS;
-    let next = visit.url("/live/events").with("since", &since.to_string());
+    let next = visit
+        .url("/live/events")
+        .with("since", &since.to_string())
+        .with_some("q", &visit.text("q"));
     let pause =
         html!(r#"<label class="button"><input type="checkbox" name="paused">Pause</label>"#);
     let page = Page::new("Live tail")
         .lead("Events of this tenant's mail as they happen, the newest first.")
         .actions([pause])
+        .with(filter_box(&visit))
         .with(Card::new("").with(tail(&visit, &[], next)));
     Ok(page.into())
 }
@@ -61,8 +65,11 @@ pub(crate) async fn events(visit: Visit) -> Outcome {
         .map_while(Result::ok);
     let parts = batches.map(move |batch: Vec<WatchResponse>| {
         let cursor = batch.last().map_or("", |answer| &answer.cursor);
-        let next = visit.url("/live/events").with("cursor", cursor);
-        let events: Vec<Event> = batch.into_iter().filter_map(|answer| answer.event).collect();
+        let next =
+            visit.url("/live/events").with("cursor", cursor).with_some("q", &visit.text("q"));
+        let wanted = visit.text("q").to_lowercase();
+        let events = batch.into_iter().filter_map(|answer| answer.event);
+        let events: Vec<Event> = events.filter(|event| mentions(event, &wanted)).collect();
         let part = tail(&visit, &events, next).to_string();
         Ok::<_, Infallible>(sse::Event::default().data(part))
     });
@@ -70,6 +77,27 @@ pub(crate) async fn events(visit: Visit) -> Outcome {
     // Without this field, nginx holds the batches back.
     let unbuffered = [("x-accel-buffering", "no")];
     Ok(Answer::Other((unbuffered, stream).into_response()))
+}
+
+fn filter_box(visit: &Visit) -> Html {
+    html!(
+        r#"<form class="search" role="search" action="/live"><input type="hidden" name="tenant" value="{}"><label>{}<input type="search" name="q" value="{}" aria-label="Filter" placeholder="A part of an address, subject, campaign or event"></label><button class="button">Filter</button></form>"#,
+        &visit.tenant,
+        Icon::SEARCH,
+        visit.text("q")
+    )
+}
+
+/// `wanted` is in lower case. Every event has the empty text.
+fn mentions(event: &Event, wanted: &str) -> bool {
+    let subject = event.message.as_ref().map_or("", |message| &message.subject);
+    let texts = [
+        event.recipient.as_str(),
+        subject,
+        event.campaign.as_str(),
+        event.kind().as_str_name().trim_start_matches("EVENT_KIND_"),
+    ];
+    wanted.is_empty() || texts.iter().any(|text| text.to_lowercase().contains(wanted))
 }
 
 fn tail(visit: &Visit, events: &[Event], next: Url) -> Html {

@@ -1,19 +1,24 @@
 //! One message: its timeline, and why it waits.
 
-use api::v1::{
-    CancelRequest, Cause, Event, EventKind, ExplainRequest, Explanation, GetRequest, GetResponse,
-    JobState, JobStatus, MessageSummary, Scope, Selection,
-};
+pub(crate) mod actions;
 
-use super::{Outcome, campaigns, content, done, next_page, queue, recipients};
+use api::v1::{
+    Cause, Event, EventKind, ExplainRequest, Explanation, GetRequest, GetResponse, JobState,
+    JobStatus, MessageSummary,
+};
+use tonic::Status;
+
+use super::{Outcome, campaigns, content, next_page, recipients};
 use crate::story;
 use crate::view::Column::{Label, Main, Prose};
 use crate::view::{
-    Card, Form, Html, Look, Page, Table, Tone, ago, code, columns, copyable, count, facts, link,
-    notice, sentence, size, status, tabs, tag, time, words,
+    Card, Html, Page, Table, Tone, ago, button, code, columns, copyable, facts, link, notice,
+    sentence, size, status, tabs, tag, time, words,
 };
 use crate::visit::Visit;
 
+/// The tag of a copy that has the job id of the message that was sent again.
+const RESEND_TAG: &str = "resend_of";
 const VIEWS: [(&str, &str); 4] =
     [("Timeline", ""), ("Preview", "preview"), ("Text", "text"), ("Source", "source")];
 
@@ -29,11 +34,12 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let summary = first.message.clone().unwrap_or_default();
     let view = visit.text("view");
     let views = VIEWS.map(|(name, value)| (name, visit.here_with("view", value), value == view));
-    let is_waiting = message.jobs.iter().any(is_waiting);
+    let waiting = message.jobs.iter().filter(|job| is_waiting(job)).count() as u64;
+    let is_waiting = waiting > 0;
     let title = Some(summary.subject.as_str()).filter(|subject| !subject.is_empty());
     let mut page = Page::new(title.unwrap_or("Message"))
         .below("Messages", visit.url("/messages"))
-        .actions(is_waiting.then(|| cancel_dialog(&visit)).flatten());
+        .actions(is_waiting.then(|| actions::cancel_dialog(&visit, waiting)).flatten());
     let only_job = message.jobs.first().filter(|_| message.jobs.len() == 1);
     if let Some(job) = only_job {
         let recipient = match job.recipient.as_str() {
@@ -42,7 +48,15 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         };
         page = page.badge(state(job)).lead(html!("To {}", recipient));
         if is_waiting {
-            page = page.with_all(explain(&visit, job).await);
+            let why = explain(&visit, job).await;
+            page = match why.as_ref().map(Explanation::cause) {
+                Ok(Cause::Planned) => page.badge(status("Scheduled")),
+                Ok(Cause::Suspended) => page.badge(status("Suspended")),
+                Ok(_) | Err(_) => page,
+            };
+            page = page.with_all(why_it_waits(&visit, &why));
+        } else {
+            page = page.actions(actions::resend_dialog(&visit, job));
         }
     }
     page = page.with(tabs("Views of the message", views));
@@ -65,18 +79,23 @@ fn state(job: &JobStatus) -> Html {
     status(&words(job.state().as_str_name(), "JOB_STATE_"))
 }
 
-/// Why the job waits, and until when. Nothing if it has ended in the meantime.
-async fn explain(visit: &Visit, job: &JobStatus) -> Option<Html> {
+async fn explain(visit: &Visit, job: &JobStatus) -> Result<Explanation, Status> {
     let request = ExplainRequest { id: job.job_id.clone(), tenant: visit.tenant.clone() };
-    let why: Explanation = match visit.api.operations().explain(request).await {
-        Ok(answer) => answer.into_inner().jobs.pop()?,
+    let mut answer = visit.api.operations().explain(request).await?.into_inner();
+    Ok(answer.jobs.pop().unwrap_or_default())
+}
+
+/// Why a job waits, and until when. Nothing if it has ended in the meantime.
+fn why_it_waits(visit: &Visit, why: &Result<Explanation, Status>) -> Option<Html> {
+    let why = match why {
+        Ok(why) => why,
         Err(status) => {
             let title = "Postrider cannot tell why it waits";
             return Some(notice(Tone::Warning, title, sentence(status.message())));
         }
     };
     let (tone, expected) = match why.cause() {
-        Cause::Ended => return None,
+        Cause::Ended | Cause::Unspecified => return None,
         Cause::Turn => (Tone::Info, "Expected by"),
         Cause::Retry | Cause::Suspended | Cause::NoWorker => (Tone::Warning, "Next attempt"),
         _ => (Tone::Info, "Next attempt"),
@@ -84,18 +103,18 @@ async fn explain(visit: &Visit, job: &JobStatus) -> Option<Html> {
     let when =
         |at: Option<_>| Html::all(at.map(|_| html!("{} ({})", time(at), ago(at, visit.now))));
     let facts = facts([
-        ("It waits for", Html::from(&why.waits_for)),
         ("Since", when(why.since)),
         (expected, when(why.expected_at)),
         ("Expires", when(why.expires_at)),
-        ("To speed it up", Html::from(&why.remedy)),
+        ("What to do", story::advice(&why.remedy).into()),
     ]);
-    let domain = job.recipient.rsplit('@').next().unwrap_or_default();
-    let selection =
-        Selection { tenant: visit.tenant.clone(), domain: domain.into(), ..Default::default() };
-    let retry = (why.cause() == Cause::Retry && visit.may(Scope::Support))
-        .then(|| queue::retry_button(visit, &selection, &format!("Retry all mail to {domain}")));
-    let text = html!(r#"{}<div class="actions">{}</div>"#, facts, Html::all(retry));
+    let action = match why.cause() {
+        Cause::Retry => actions::retry_button(visit),
+        Cause::Suspended => Some(button(visit.url("/queue"), "See the suspension")),
+        _ => None,
+    };
+    let text =
+        html!(r#"{}{}<div class="actions">{}</div>"#, story::reason(why), facts, Html::all(action));
     Some(notice(tone, "Why it waits", text))
 }
 
@@ -139,8 +158,9 @@ fn jobs(visit: &Visit, message: &GetResponse) -> Card {
 }
 
 fn details(visit: &Visit, message_id: &str, first: &Event, summary: &MessageSummary) -> Card {
-    let mut tags: Vec<String> =
-        first.tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let original = first.tags.get(RESEND_TAG).map(|job| visit.url("/messages").segment(job));
+    let own_tags = first.tags.iter().filter(|(name, _)| *name != RESEND_TAG);
+    let mut tags: Vec<String> = own_tags.map(|(name, value)| format!("{name}={value}")).collect();
     tags.sort();
     let campaign = Some(&first.campaign).filter(|name| !name.is_empty());
     let campaign = campaign.map(|name| link(campaigns::url(visit, name), name));
@@ -148,6 +168,7 @@ fn details(visit: &Visit, message_id: &str, first: &Event, summary: &MessageSumm
         (visit.text("id") != message_id).then(|| visit.url("/messages").segment(message_id));
     Card::new("Details").actions(everyone.map(|url| link(url, "All its recipients"))).with(facts([
         ("From", Html::from(&summary.from)),
+        ("Copy of", Html::all(original.map(|url| link(url, "The first message")))),
         ("Accepted", time(first.accepted_at)),
         ("Class", words(first.class().as_str_name(), "CLASS_").into()),
         ("Campaign", Html::all(campaign)),
@@ -158,21 +179,4 @@ fn details(visit: &Visit, message_id: &str, first: &Event, summary: &MessageSumm
         ("Id", copyable(message_id)),
         ("Message-ID", code(&summary.header_message_id)),
     ]))
-}
-
-/// The API lets only a tenant's key cancel a single message.
-fn cancel_dialog(visit: &Visit) -> Option<Html> {
-    let action = visit.url("/messages").segment(&visit.text("id")).segment("cancel");
-    let form = Form::new(action, "Cancel message")
-        .about("It will not be sent. A copy that is being sent right now may still arrive.");
-    let is_allowed = visit.may(Scope::Support) && !visit.caller.is_admin;
-    is_allowed.then(|| form.dialog("Cancel message", Look::Danger))
-}
-
-pub(crate) async fn cancel(visit: Visit) -> Outcome {
-    let id = visit.text("id");
-    let url = visit.url("/messages").segment(&id);
-    let answer = visit.api.messages().cancel(CancelRequest { id }).await?.into_inner();
-    let recipients = count(answer.cancelling_job_ids.len() as u64, "recipient");
-    done(url, format!("The message is being cancelled for {recipients}."))
 }

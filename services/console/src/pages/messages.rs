@@ -1,18 +1,24 @@
 //! Finds messages, and sends a test.
 
+pub(crate) mod export;
+mod search;
+
 use api::v1::submit_request::Content;
-use api::v1::{LogEntry, MessageParts, Scope, SearchRequest, SubmitRequest};
+use api::v1::{
+    JobState, LogEntry, MessageParts, Scope, SearchRequest, SearchResponse, SubmitRequest,
+};
 use askama::Template;
 use model::{JobId, MessageId, Timestamp};
 use tonic::Status;
 
+use self::search::Found;
 use super::{Answer, Outcome, PAGE_SIZE, done, next_page, recipients};
 use crate::client::Client;
-use crate::report::{RANGES, at, log_warnings, start};
+use crate::report::{RANGES, log_warnings};
 use crate::view::Column::{Aside, Label, Main};
 use crate::view::{
-    Card, Field, Form, Html, Icon, Look, Page, Table, ago, button, capital, code, empty, facts,
-    link, stack, status, words,
+    Card, Field, Form, Html, Icon, Look, Page, Table, Url, ago, button, capital, code, empty,
+    facts, link, stack, status, words,
 };
 use crate::visit::Visit;
 use crate::{problem, query};
@@ -47,23 +53,43 @@ into_html!(SearchBox);
 pub(crate) async fn list(visit: Visit) -> Outcome {
     let text = visit.text("q");
     if text.parse::<MessageId>().is_ok() || text.parse::<JobId>().is_ok() {
-        return Ok(Answer::Redirect(visit.url("/messages").segment(&text)));
+        return Ok(Answer::Redirect(url_of_id(&visit, &text).await));
     }
     let page = Page::new("Messages").with(search_box(&visit)).with(help());
-    let request = match request(&visit) {
-        Ok(request) => request,
+    let Found { reading, answer, account } = match search::find(&visit).await {
+        Ok(found) => found,
         Err(status) => {
-            return Ok(page.with(Card::new("").with(problem::block(&status))).into());
+            let page = page.actions(test_dialog(&visit));
+            return Ok(page.with(Card::new("").with(problem::log_block(&status))).into());
         }
     };
-    let is_one_address = request.recipient.find('@').is_some_and(|at| at > 0);
-    let recipient = is_one_address.then(|| recipients::url(&visit, &request.recipient));
-    let page = page.actions(recipient.map(|url| button(url, "Show this recipient")));
+    let address = &reading.request.recipient;
+    let is_one_address = address.find('@').is_some_and(|at| at > 0);
+    let recipient =
+        is_one_address.then(|| button(recipients::url(&visit, address), "Show this recipient"));
+    let export = visit.same_query("/export/messages").with("as", reading.name);
     let advice = "Check the spelling, remove a filter, or choose a longer time range.";
     let none = empty(Icon::SEARCH, "No messages found", advice);
-    let (warnings, table) = results(&visit, request, none).await;
-    let page = page.actions(test_dialog(&visit)).with_all(warnings);
-    Ok(page.with(Card::new("").with(table)).into())
+    let page = page
+        .actions(recipient)
+        .actions((!answer.entries.is_empty()).then(|| button(export, "Export")))
+        .actions(test_dialog(&visit))
+        .with_all(log_warnings(answer.coverage.as_ref()))
+        .with(html!(r#"<p class="muted" role="status">{}</p>"#, account))
+        .with(Card::new("").with(table(&visit, &answer).or(none)));
+    Ok(page.into())
+}
+
+/// The page of a message. An admin key finds it in any tenant, if the log has it.
+async fn url_of_id(visit: &Visit, id: &str) -> Url {
+    let mut tenant = String::new();
+    if visit.caller.is_admin {
+        let request = SearchRequest { id: id.into(), page_size: 1, ..Default::default() };
+        let found = visit.api.log().search(request).await.ok();
+        let entry = found.and_then(|found| found.into_inner().entries.pop());
+        tenant = entry.map(|entry| entry.tenant).unwrap_or_default();
+    }
+    visit.url_of(&tenant, "/messages").segment(id)
 }
 
 /// One page of results, and the warnings about gaps in the log.
@@ -78,45 +104,38 @@ pub(super) async fn results(
         page_size: PAGE_SIZE,
         ..request
     };
-    let found = match visit.api.log().search(request).await {
-        Ok(found) => found.into_inner(),
-        Err(status) => return (Vec::new(), problem::log_block(&status)),
-    };
-    let columns = [Main("Message"), Label("Status"), Aside("Campaign"), Aside("Accepted")];
+    match visit.api.log().search(request).await.map(tonic::Response::into_inner) {
+        Ok(found) => (log_warnings(found.coverage.as_ref()), table(visit, &found).or(none)),
+        Err(status) => (Vec::new(), problem::log_block(&status)),
+    }
+}
+
+fn table(visit: &Visit, found: &SearchResponse) -> Table {
+    let mut columns = vec![Main("Message"), Label("Status"), Aside("Campaign"), Aside("Accepted")];
+    columns.extend(search::is_of_all_tenants(visit).then_some(Aside("Tenant")));
     let table = Table::new(&columns, found.entries.iter().map(|entry| row(visit, entry)));
-    let table = table.next_page(next_page(visit, &found.next_page_token));
-    (log_warnings(found.coverage.as_ref()), table.or(none))
+    table.next_page(next_page(visit, &found.next_page_token))
 }
 
 fn row(visit: &Visit, entry: &LogEntry) -> Vec<Html> {
     let subject = entry.message.as_ref().map_or("", |message| &message.subject);
+    let next_attempt = entry.state_event.as_ref().and_then(|event| event.next_attempt_at);
+    let is_later = next_attempt.is_some_and(|at| at.seconds > visit.now.as_second());
     let state = match entry {
         LogEntry { complained: true, .. } => "Complained".into(),
         LogEntry { clicks: 1.., .. } => "Clicked".into(),
         LogEntry { opens: 1.., .. } => "Opened".into(),
+        _ if is_later && entry.state() == JobState::Queued => "Scheduled".into(),
         _ => words(entry.state().as_str_name(), "JOB_STATE_"),
     };
-    let url = visit.url("/messages").segment(&entry.job_id);
+    let url = visit.url_of(&entry.tenant, "/messages").segment(&entry.job_id);
     parts![
         link(url, stack(&entry.recipient, subject)),
         status(&state),
         &entry.campaign,
         ago(entry.accepted_at, visit.now),
+        &entry.tenant,
     ]
-}
-
-fn request(visit: &Visit) -> Result<SearchRequest, Status> {
-    let mut request = query::parse(&visit.text("q"))?;
-    request.statuses.extend(query::statuses(&visit.text("status"))?);
-    let range = visit.text("range");
-    if let Some(range) = RANGES.into_iter().find(|(name, ..)| *name == range) {
-        request.since = Some(at(start(range, visit.now)));
-    } else if range.is_empty() {
-        let time = |name| visit.parse::<Timestamp>(name, "a time such as 2027-01-31T09:00:00Z");
-        request.since = time("since")?.map(api::timestamp_to_wire);
-        request.until = time("until")?.map(api::timestamp_to_wire);
-    }
-    Ok(request)
 }
 
 fn search_box(visit: &Visit) -> SearchBox {
@@ -129,8 +148,8 @@ fn search_box(visit: &Visit) -> SearchBox {
     {
         let end = visit.text("until").parse().unwrap_or(visit.now);
         let [since, end] =
-            [since, end].map(|end: Timestamp| end.strftime("%b %-d %H:%M").to_string());
-        ranges = ranges.choice("", &format!("{since} to {end} UTC"), "");
+            [since, end].map(|end: Timestamp| visit.zone.format(end, "%b %-d %H:%M"));
+        ranges = ranges.choice("", &format!("{since} to {end}"), "");
         kept.extend(["since", "until"].map(|name| (name, visit.text(name))));
     }
     ranges = ranges.choice("all", "Any time", "");
@@ -138,15 +157,20 @@ fn search_box(visit: &Visit) -> SearchBox {
         ranges = ranges.choice(name, &format!("Last {label}"), "");
     }
     kept.retain(|(_, value)| !value.is_empty());
-    SearchBox {
-        icon: Icon::SEARCH.into(),
-        text: visit.text("q"),
-        kept,
-        lists: parts![
-            statuses.chosen([visit.text("status")]),
-            ranges.chosen([visit.text("range")])
-        ],
+    let mut lists = parts![
+        statuses.chosen([visit.text("status")]),
+        ranges.chosen([visit.text("range")]),
+        Field::date("day", "Day").value(&visit.text("day")).optional(),
+    ];
+    if visit.caller.is_admin {
+        let tenants = Field::select("in", "Tenants").choice("", "This tenant", "").choice(
+            "all",
+            "All tenants",
+            "",
+        );
+        lists.push(tenants.chosen([visit.text("in")]).into());
     }
+    SearchBox { icon: Icon::SEARCH.into(), text: visit.text("q"), kept, lists }
 }
 
 fn help() -> Html {

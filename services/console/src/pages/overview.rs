@@ -23,8 +23,12 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         return Ok(Answer::Redirect(visit.url("/tenants")));
     }
     let report = Report::new(&visit, "30d", None);
-    let (over_time, providers, standing) =
-        tokio::join!(report.over_time(), report.by(Dimension::Provider), standing(&visit));
+    let (over_time, before, providers, standing) = tokio::join!(
+        report.over_time(),
+        report.before(),
+        report.by(Dimension::Provider),
+        standing(&visit)
+    );
     // The figures are worth showing without the guard's lines.
     let standing = standing.unwrap_or_default();
     let page = Page::new("Overview");
@@ -41,7 +45,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let page = page
         .actions([report.range_tabs()])
         .with_all(log_warnings(over_time.coverage.as_ref()))
-        .with(report.tiles(&total))
+        .with(report.tiles(&total, before.as_ref()))
         .with(report.volume(&over_time.rows))
         .with(rates(&report, &over_time.rows, &standing.policy.unwrap_or_default()))
         .with(columns(
@@ -58,7 +62,7 @@ async fn without_log(visit: &Visit, page: Page, status: &Status) -> Outcome {
     Ok(page.with(first_steps(visit).await?).into())
 }
 
-async fn standing(visit: &Visit) -> Option<TenantReputation> {
+pub(super) async fn standing(visit: &Visit) -> Option<TenantReputation> {
     let request = GetReputationRequest { tenant: visit.tenant.clone(), ..Default::default() };
     let answer = visit.api.reputation().get_reputation(request).await.ok()?;
     answer.into_inner().tenants.pop()

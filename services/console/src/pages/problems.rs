@@ -2,7 +2,10 @@
 
 use api::v1::{Problem, Severity};
 
-use crate::view::{Html, Tone, Url, ago, badge, code, count, link, muted, notice, number};
+use crate::story;
+use crate::view::{
+    Html, Tone, Url, ago, badge, code, count, link, muted, notice, number, plain, with_times,
+};
 use crate::visit::Visit;
 
 /// A notice for each problem.
@@ -31,14 +34,20 @@ fn show(visit: &Visit, problem: &Problem) -> Html {
     let is_of_tenant = visit.caller.is_admin && !problem.tenant.is_empty();
     let owner = Html::all(is_of_tenant.then(|| html!(" Tenant {}.", &problem.tenant)));
     let (url, name) = place(visit, problem);
+    // The page behind the link does what these remedies do by a command.
+    let has_page = ["guard", "domain", "webhook"].iter().any(|kind| problem.kind.starts_with(kind));
+    let remedy = match has_page || !visit.caller.is_admin {
+        true => story::advice(&problem.remedy),
+        false => problem.remedy.clone(),
+    };
     let text = html!(
         "{} {}<br>{} {}",
-        &problem.effect,
-        with_code(&problem.remedy),
+        with_times(&problem.effect),
+        with_code(&remedy),
         muted(html!("Began {}.{}", ago(problem.since, visit.now), owner)),
         link(url, name)
     );
-    notice(tone(problem), &problem.summary, text)
+    notice(tone(problem), &plain(&problem.summary), text)
 }
 
 fn tone(problem: &Problem) -> Tone {
@@ -50,10 +59,7 @@ fn tone(problem: &Problem) -> Tone {
 
 /// The page that has more about `problem`, and the text of its link.
 fn place(visit: &Visit, problem: &Problem) -> (Url, &'static str) {
-    let url = |path: &str| match visit.caller.is_admin && !problem.tenant.is_empty() {
-        true => Url::new(path).with("tenant", &problem.tenant),
-        false => visit.url(path),
-    };
+    let url = |path: &str| visit.url_of(&problem.tenant, path);
     match (problem.kind.split('_').next().unwrap_or_default(), problem.kind.as_str()) {
         (_, "source_down") => (url("/sources"), "Open Sources"),
         ("guard" | "source" | "blocklist", _) => (url("/reputation"), "Open Reputation"),

@@ -1,5 +1,7 @@
 //! What waits, which limit binds, and the orders that hold mail back or release it.
 
+pub(crate) mod paused;
+
 use api::json::short;
 use api::v1::{
     CancelSelectedRequest, Class, Grouping, Limit, ResumeRequest, RetryRequest, Scope, Selection,
@@ -11,7 +13,7 @@ use super::{Outcome, done};
 use crate::view::Column::{Actions, Main, Number, Prose, Text};
 use crate::view::{
     Card, Field, Form, Html, Icon, Look, Page, Table, Tone, ago, badge, capital, count, empty,
-    muted, notice, number, sentence, span, stack, tabs, tile, tiles,
+    muted, notice, number, plain, sentence, span, stack, tabs, tile, tiles,
 };
 use crate::visit::Visit;
 
@@ -130,7 +132,7 @@ fn limit(row: &TopRow) -> Html {
         Limit::Cap => (Tone::Warning, "Our cap"),
         Limit::WarmUp => (Tone::Warning, "Warm-up"),
         Limit::SendingDomain => (Tone::Warning, "A sending domain's limit"),
-        Limit::Suspended => (Tone::Warning, "Suspended"),
+        Limit::Suspended => (Tone::Neutral, "Our suspension of some mail"),
         Limit::Paused => (Tone::Bad, "Paused after refusals"),
         Limit::Provider => (Tone::Bad, "Deferred by the provider"),
         Limit::CircuitBreaker => (Tone::Bad, "The last attempt failed"),
@@ -139,7 +141,7 @@ fn limit(row: &TopRow) -> Html {
         Limit::Source => (Tone::Bad, "No source works"),
         Limit::NoWorker => (Tone::Bad, "No worker is running"),
     };
-    stack(badge(tone, name), &row.detail)
+    stack(badge(tone, name), plain(&row.detail))
 }
 
 /// "campaign spring, tenant acme".
@@ -163,14 +165,13 @@ pub(super) fn describe(selection: &Selection) -> String {
 pub(super) fn suspensions(visit: &Visit, suspensions: &[Suspension]) -> Option<Card> {
     let rows = suspensions.iter().map(|suspension| {
         let selection = suspension.selection.clone().unwrap_or_default();
-        let may_resume = visit.caller.is_admin || suspension.by_tenant && visit.may(Scope::Send);
         let by = if suspension.by.is_empty() { "the operator" } else { &suspension.by };
         let part = suspension.accepted_until.map_or("", |_| "a backlog in the ");
         parts![
             stack(capital(&format!("{part}{}", describe(&selection))), &suspension.warning),
-            stack(&suspension.reason, format!("by {by}")),
+            stack(sentence(&suspension.reason), format!("by {by}")),
             ago(suspension.until, visit.now),
-            Html::all(may_resume.then(|| resume_button(visit, &selection))),
+            paused::review_button(visit, &selection),
         ]
     });
     let columns = [Main("Mail"), Prose("Reason"), Text("Ends"), Actions];
@@ -241,8 +242,9 @@ pub(crate) async fn suspend(visit: Visit) -> Outcome {
     done(visit.came_from(), format!("The mail is suspended. {}", sentence(&warning)))
 }
 
-pub(super) fn resume_button(visit: &Visit, selection: &Selection) -> Html {
-    with_selection(Form::new(visit.url("/queue/resume"), "Resume"), selection).button(Look::Plain)
+/// Whether it is the guard's. A tenant can give any name as the author of its own.
+pub(super) fn is_by_guard(suspension: &Suspension) -> bool {
+    !suspension.by_tenant && suspension.by == model::Order::GUARD
 }
 
 pub(crate) async fn resume(visit: Visit) -> Outcome {
@@ -261,10 +263,10 @@ pub(crate) async fn resume(visit: Visit) -> Outcome {
         "The suspension has ended for {about}{}.{rest}{again}",
         count(answer.due, "message")
     );
-    done(visit.came_from(), text)
+    done(paused::way_on(&visit), text)
 }
 
-pub(super) fn retry_button(visit: &Visit, selection: &Selection, text: &str) -> Html {
+fn retry_button(visit: &Visit, selection: &Selection, text: &str) -> Html {
     with_selection(Form::new(visit.url("/queue/retry"), text), selection).button(Look::Plain)
 }
 
@@ -274,11 +276,12 @@ pub(crate) async fn retry(visit: Visit) -> Outcome {
     done(visit.came_from(), format!("{} will be tried now.", count(due, "message")))
 }
 
-pub(super) fn cancel_form(visit: &Visit, selection: &Selection) -> Form {
-    let about = format!(
-        "The waiting mail of the {} will not be sent. This cannot be undone.",
-        describe(selection)
-    );
+/// `waiting` is the number of messages that it would cancel, if that is known.
+pub(super) fn cancel_form(visit: &Visit, selection: &Selection, waiting: Option<u64>) -> Form {
+    let mail = waiting
+        .map_or_else(|| "The waiting mail".to_owned(), |waiting| count(waiting, "waiting message"));
+    let about =
+        format!("{mail} of the {} will not be sent. This cannot be undone.", describe(selection));
     let form = Form::new(visit.url("/queue/cancel"), "Cancel mail").about(&about);
     with_selection(form, selection).field(Field::text("reason", "Reason").optional())
 }
@@ -290,5 +293,5 @@ pub(crate) async fn cancel(visit: Visit) -> Outcome {
         reason: visit.text("reason"),
     };
     let answer = visit.api.operations().cancel_selected(request).await?.into_inner();
-    done(visit.came_from(), format!("Cancelling {}.", count(answer.cancelling, "message")))
+    done(paused::way_on(&visit), format!("Cancelling {}.", count(answer.cancelling, "message")))
 }

@@ -1,18 +1,32 @@
 //! One recipient with all her mail, and the list of suppressed addresses.
 
+pub(crate) mod file;
+
 use api::v1::{
     AddSuppressionRequest, EraseRequest, GetOptOutRequest, ListSuppressionsRequest,
-    RemoveSuppressionRequest, Scope, SearchRequest, SetOptOutRequest, Suppression,
-    SuppressionReason, SuppressionScope, WhySuppressedRequest,
+    ListSuppressionsResponse, RemoveSuppressionRequest, Scope, SearchRequest, SetOptOutRequest,
+    Suppression, SuppressionReason, SuppressionScope, WhySuppressedRequest,
 };
+use tonic::Status;
 
 use super::{Outcome, PAGE_SIZE, done, messages, next_page};
 use crate::view::Column::{Actions, Label, Main, Prose, Text};
 use crate::view::{
-    Card, Field, Form, Html, Icon, Look, Page, Table, Tone, Url, ago, badge, capital, code,
-    copyable, empty, facts, link, muted, notice, stack, status, time, words,
+    Card, Field, Form, Html, Icon, Look, Page, Table, Tone, Url, ago, badge, button, capital, code,
+    copyable, empty, facts, link, muted, notice, number, stack, status, tabs, time, words,
 };
 use crate::visit::Visit;
+
+/// The filters of the list. Each value is a part of the names of its reasons in the API.
+const REASONS: [(&str, &str); 5] = [
+    ("All", ""),
+    ("Bounces", "BOUNCE"),
+    ("Complaints", "COMPLAINT"),
+    ("Unsubscribes", "UNSUBSCRIBE"),
+    ("By hand", "MANUAL"),
+];
+/// The most pages of the API that one page reads in search of a reason.
+const MAX_EMPTY_PAGES: usize = 20;
 
 pub(super) fn url(visit: &Visit, address: &str) -> Url {
     visit.url("/recipient").with("address", address)
@@ -106,15 +120,13 @@ fn history(past: &[&Suppression]) -> Card {
 }
 
 pub(crate) async fn list(visit: Visit) -> Outcome {
-    let request =
-        ListSuppressionsRequest { tenant: visit.tenant.clone(), page_token: visit.text("page") };
-    let mut listed = visit.api.suppressions().list(request).await?.into_inner();
+    let (page_token, mut listed) = listed(&visit).await?;
     listed.suppressions.sort_by_key(|it| std::cmp::Reverse(it.since.map(|since| since.seconds)));
     // A page of the API has about a thousand addresses.
     let skip: usize = visit.parse("skip", "a number")?.unwrap_or_default();
     let end = skip.saturating_add(PAGE_SIZE as usize);
     let next = match end < listed.suppressions.len() {
-        true => Some(visit.here_with("page", &visit.text("page")).with("skip", &end.to_string())),
+        true => Some(visit.here_with("page", &page_token).with("skip", &end.to_string())),
         false => next_page(&visit, &listed.next_page_token),
     };
     let rows = listed.suppressions.iter().take(end).skip(skip).map(|suppression| {
@@ -132,12 +144,44 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     let table = Table::new(&columns, rows).next_page(next);
     let address = Field::text("address", "Address").example("ann@example.com");
     let add = suppress_form(&visit, address.hint("*@example.com stands for a whole domain."));
+    let total =
+        match (page_token.is_empty(), listed.next_page_token.is_empty(), listed.suppressions.len())
+        {
+            (false, ..) | (.., 0) => String::new(),
+            (true, true, all) => format!(" This list has {}.", number(all as u64)),
+            (true, false, first) => format!(" This list has at least {}.", number(first as u64)),
+        };
+    let reasons = REASONS.map(|(name, value)| {
+        (name, visit.here_with("reason", value), value == visit.text("reason"))
+    });
     let page = Page::new("Suppressions")
-        .lead("Addresses that get no mail, or no bulk mail.")
+        .lead(format!("Addresses that get no mail, or no bulk mail.{total}"))
+        .actions([button(visit.url("/export/suppressions"), "Export")])
+        .actions(visit.may(Scope::Send).then(|| file::import_dialog(&visit)))
         .actions(visit.may(Scope::Send).then(|| add.dialog("Suppress an address", Look::Primary)))
         .with(look_up(&visit))
+        .with(tabs("Reason", reasons))
         .with(Card::new("").with(table.or(empty(Icon::BAN, "No suppressed addresses", advice))));
     Ok(page.into())
+}
+
+/// The next page of the API that has suppressions with the chosen reason, and its token. It has only these.
+async fn listed(visit: &Visit) -> Result<(String, ListSuppressionsResponse), Status> {
+    let (mut token, reason, mut read) = (visit.text("page"), visit.text("reason"), 0);
+    loop {
+        let request =
+            ListSuppressionsRequest { tenant: visit.tenant.clone(), page_token: token.clone() };
+        let mut listed = visit.api.suppressions().list(request).await?.into_inner();
+        listed.suppressions.retain(|it| it.reason().as_str_name().contains(reason.as_str()));
+        read += 1;
+        if !listed.suppressions.is_empty()
+            || listed.next_page_token.is_empty()
+            || read == MAX_EMPTY_PAGES
+        {
+            return Ok((token, listed));
+        }
+        token = listed.next_page_token;
+    }
 }
 
 fn look_up(visit: &Visit) -> Html {
@@ -193,7 +237,7 @@ pub(crate) async fn lift(visit: Visit) -> Outcome {
     };
     let text = match visit.api.suppressions().remove(request).await?.into_inner().removed {
         0 => "The address was not suppressed.",
-        _ => "The suppression was lifted.",
+        _ => "The suppression was lifted. To send a message again, open it below.",
     };
     done(url(&visit, &visit.text("address")), text)
 }

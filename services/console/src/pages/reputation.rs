@@ -8,8 +8,9 @@ use api::v1::{
 use super::{Outcome, next_page, queue};
 use crate::view::Column::{Label, Main, Prose};
 use crate::view::{
-    Card, Column, Html, Icon, Page, Table, Tone, ago, badge, button, capital, code, copyable,
-    count, empty, facts, notice, number, percent, sentence, stack, status, tag, time, words,
+    Card, Column, Html, Icon, Page, Table, Tone, Url, ago, badge, button, capital, code, copyable,
+    count, empty, facts, link, notice, number, percent, sentence, stack, status, tag, time,
+    with_times, words,
 };
 use crate::visit::Visit;
 
@@ -42,15 +43,23 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         }
     }
     let sources = answer.sources.iter().map(|source| {
-        standing(stack(&source.name, &source.address), source.results, &source.checks)
+        standing(
+            stack(&source.name, &source.address),
+            source.results,
+            &source.checks,
+            &visit.url("/domains"),
+        )
     });
     page = page.with_all(
         (!answer.sources.is_empty()).then(|| Card::new("Sources").with(Html::all(sources))),
     );
     for tenant in &answer.tenants {
-        let all = standing(stack("All mail", ""), tenant.results, &tenant.checks);
-        let domains =
-            tenant.domains.iter().map(|it| standing(stack(&it.name, ""), it.results, &it.checks));
+        let list = visit.url_of(&tenant.name, "/domains");
+        let all = standing(stack("All mail", ""), tenant.results, &tenant.checks, &list);
+        let domains = tenant
+            .domains
+            .iter()
+            .map(|it| standing(stack(&it.name, ""), it.results, &it.checks, &list));
         let policy = tenant.policy.clone().unwrap_or_default();
         let note = format!(
             "The guard's policy: {}, above {}% dead addresses or {}% complaints in bulk mail.",
@@ -72,7 +81,12 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
 }
 
 /// One line with the results, which opens to its checks. It is open if a check has failed.
-fn standing(name: Html, results: Option<SendingResults>, checks: &[ReputationCheck]) -> Html {
+fn standing(
+    name: Html,
+    results: Option<SendingResults>,
+    checks: &[ReputationCheck],
+    domains: &Url,
+) -> Html {
     let results = results.unwrap_or_default();
     let with = |result| checks.iter().filter(|check| check.result() == result).count() as u64;
     let (verdict, open) = match (with(CheckResult::Failed), with(CheckResult::Passed)) {
@@ -90,7 +104,9 @@ fn standing(name: Html, results: Option<SendingResults>, checks: &[ReputationChe
         let Share { part, whole } = share.unwrap_or_default();
         percent(part, whole)
     };
-    let rows = checks.iter().map(|it| check(&it.check, it.result(), &it.found, &it.remedy));
+    let rows = checks
+        .iter()
+        .map(|it| check(&it.check, it.result(), &it.found, remedy(&it.remedy, domains)));
     html!(
         r#"<details class="standing" {}><summary>{}{}{}{}<div>{}</div></summary>{}</details>"#,
         open,
@@ -106,9 +122,17 @@ fn standing(name: Html, results: Option<SendingResults>, checks: &[ReputationChe
 pub(super) const CHECK_COLUMNS: [Column; 3] = [Main("Check"), Label("Result"), Prose("Found")];
 
 /// A row with [`CHECK_COLUMNS`].
-pub(super) fn check(name: &str, result: CheckResult, found: &str, remedy: &str) -> Vec<Html> {
+pub(super) fn check(name: &str, result: CheckResult, found: &str, remedy: Html) -> Vec<Html> {
     let result = status(&words(result.as_str_name(), "CHECK_RESULT_"));
-    parts![capital(name), result, stack(sentence(found), sentence(remedy))]
+    parts![capital(name), result, stack(with_times(&sentence(found)), remedy)]
+}
+
+/// A command that shows a domain becomes a link to its page, below the list `domains`.
+fn remedy(text: &str, domains: &Url) -> Html {
+    match text.strip_prefix("See: postrider domain ").and_then(|rest| rest.split_once(' ')) {
+        Some((_, name)) => link(domains.clone().segment(name), "Open the domain"),
+        None => sentence(text).into(),
+    }
 }
 
 /// A notice for each part of the mail that the guard has paused, and then for those that it warns of.
@@ -129,13 +153,12 @@ fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
             )
         });
         let goes_on = (!finding.is_paused).then(|| html!(" This warning stops no mail."));
-        let resume = (finding.is_paused && visit.caller.is_admin)
-            .then(|| queue::resume_button(visit, &selection));
+        let review = finding.is_paused.then(|| queue::paused::review_button(visit, &selection));
         let text = html!(
             r#"{}{}<div class="actions">{}</div>"#,
             sentence(&finding.reason),
             Html::all(waiting.or(goes_on)),
-            Html::all(resume)
+            Html::all(review)
         );
         notice(tone, &format!("The guard {verb} the {}", queue::describe(&selection)), text)
     });

@@ -10,7 +10,7 @@ use super::reputation::{CHECK_COLUMNS, check as check_row};
 use crate::view::Column::{Actions, Label, Main, Number, Prose, Text};
 use crate::view::{
     Card, Form, Html, Icon, Look, Page, Table, Tone, badge, button, code, empty, meter, muted,
-    number, stack, tag,
+    number, sentence, stack, tag,
 };
 use crate::visit::Visit;
 
@@ -112,8 +112,10 @@ fn pools_card(pools: &[Pool]) -> Card {
 pub(crate) async fn check(visit: Visit) -> Outcome {
     let request = CheckSourceRequest { name: visit.text("name"), ..Default::default() };
     let answer = visit.api.sources().check_source(request).await?.into_inner();
-    let rows =
-        answer.findings.iter().map(|it| check_row(&it.check, it.result(), &it.found, &it.remedy));
+    let rows = answer
+        .findings
+        .iter()
+        .map(|it| check_row(&it.check, it.result(), &it.found, sentence(&it.remedy).into()));
     let page = Page::new(&format!("Check of {}", answer.source))
         .lead(format!("{} {}", answer.ehlo_name, answer.address))
         .actions([button(visit.url("/sources"), "Done")])

@@ -41,7 +41,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let page = page
         .actions([report.range_tabs()])
         .with_all(log_warnings(answer.coverage.as_ref()))
-        .with(report.tiles(&total))
+        .with(report.tiles(&total, None))
         .with(groups)
         .with(columns(report.bounce_reasons(&total), delivery_times(&total)));
     Ok(page.into())

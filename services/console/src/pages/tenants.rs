@@ -1,22 +1,33 @@
 //! Tenants and their quotas.
 
-use api::v1::{AddTenantRequest, ListTenantsRequest, Quotas, Tenant, UpdateTenantRequest};
+use api::v1::{
+    AddTenantRequest, Dimension, ListTenantsRequest, Quotas, StatisticsRequest, StatisticsRow,
+    Tenant, UpdateTenantRequest,
+};
 
 use super::{Outcome, PAGE_SIZE, done, next_page};
+use crate::report::{RANGES, at, start};
 use crate::view::Column::{Actions, Main, Number};
 use crate::view::{
-    Card, Field, Form, Html, Icon, Look, Page, Table, Url, empty, link, muted, number,
+    Card, Field, Form, Html, Icon, Look, Page, Table, Url, empty, link, muted, number, percent,
 };
 use crate::visit::Visit;
 
 pub(crate) async fn list(visit: Visit) -> Outcome {
     let request = ListTenantsRequest { page_token: visit.text("page"), page_size: PAGE_SIZE };
     let listed = visit.api.admin().list_tenants(request).await?.into_inner();
+    let volumes = volumes(&visit).await;
     let mut columns = vec![Main("Tenant")];
-    columns.extend(["Domains", "API keys", "Quota per day", "Per second"].map(Number));
+    columns.extend(
+        ["Mail, 7 days", "Bounced", "Domains", "API keys", "Quota per day", "Per second"]
+            .map(Number),
+    );
     columns.push(Actions);
-    let table = Table::new(&columns, listed.tenants.iter().map(|tenant| row(&visit, tenant)))
-        .next_page(next_page(&visit, &listed.next_page_token));
+    let table = Table::new(
+        &columns,
+        listed.tenants.iter().map(|tenant| row(&visit, tenant, volumes.as_deref())),
+    )
+    .next_page(next_page(&visit, &listed.next_page_token));
     let add = Form::new(visit.url("/tenants"), "Add tenant")
         .about("It gets its own domains, API keys, suppressions and quotas.")
         .field(Field::text("name", "Name").example("acme"));
@@ -29,7 +40,21 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     Ok(page.into())
 }
 
-fn row(visit: &Visit, tenant: &Tenant) -> Vec<Html> {
+/// The counts of each tenant in the last 7 days. `None` if they are not known.
+async fn volumes(visit: &Visit) -> Option<Vec<StatisticsRow>> {
+    let request = StatisticsRequest {
+        since: Some(at(start(RANGES[1], visit))),
+        group_by: vec![Dimension::Tenant.into()],
+        ..Default::default()
+    };
+    let answer = visit.api.log().statistics(request).await.ok()?.into_inner();
+    (!answer.is_truncated).then_some(answer.rows)
+}
+
+fn row(visit: &Visit, tenant: &Tenant, volumes: Option<&[StatisticsRow]>) -> Vec<Html> {
+    let own = volumes.unwrap_or_default().iter().find(|row| row.tenant == tenant.name);
+    let counts = own.and_then(|row| row.counts.clone()).unwrap_or_default();
+    let bounces = counts.bounce_rate.unwrap_or_default();
     let url = |path| Url::new(path).with("tenant", &tenant.name);
     let quotas = tenant.quotas.unwrap_or_default();
     let quota = |value: u64| {
@@ -53,6 +78,13 @@ fn row(visit: &Visit, tenant: &Tenant) -> Vec<Html> {
             .field(field("max_message_bytes", "Bytes of a message", quotas.max_message_bytes));
     parts![
         link(url("/"), &tenant.name),
+        Html::all(
+            volumes.map(|_| link(
+                url("/statistics").with("range", RANGES[1].0),
+                number(counts.accepted)
+            ))
+        ),
+        percent(bounces.part, bounces.whole),
         link(url("/domains"), number(tenant.domains.len() as u64)),
         link(url("/keys"), number(tenant.keys.len() as u64)),
         quota(quotas.messages_per_day),

@@ -128,7 +128,7 @@ impl Chart {
     }
 
     fn table(&self) -> Table {
-        let mut columns = vec![Column::Main("Period (UTC)")];
+        let mut columns = vec![Column::Main("Period")];
         columns.extend(self.series.iter().map(|(name, _)| Column::Number(name)));
         let rows = self.bars.iter().rev().map(|bar| {
             let mut cells = parts![link(bar.url.clone(), &bar.label)];

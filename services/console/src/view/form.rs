@@ -59,6 +59,15 @@ impl Field {
         Self::new("password", name, label)
     }
 
+    pub(crate) fn date(name: &'static str, label: &'static str) -> Self {
+        Self::new("date", name, label)
+    }
+
+    /// A text file. The script sends its lines in parts, each below the first line, and the field `skipped` with them.
+    pub(crate) fn file(name: &'static str, label: &'static str) -> Self {
+        Self::new("file", name, label)
+    }
+
     /// One of several choices.
     pub(crate) fn select(name: &'static str, label: &'static str) -> Self {
         Self::new("select", name, label)

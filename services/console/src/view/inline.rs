@@ -18,11 +18,14 @@ impl Tone {
     /// The tone of a state or an event, by its name.
     pub(crate) fn of(name: &str) -> Self {
         match name {
-            "Delivered" | "Verified" | "Active" | "Passed" | "OK" | "Gone" | "Safe" => Self::Good,
-            "Queued" | "Accepted" | "Opened" | "Clicked" => Self::Info,
-            "Deferred" | "Pending" | "Missing" | "Check others" | "Near limit" => Self::Warning,
+            "Delivered" | "Verified" | "Active" | "Passed" | "OK" | "Gone" | "Safe" | "Sent" => {
+                Self::Good
+            }
+            "Queued" | "Accepted" | "Opened" | "Clicked" | "Scheduled" | "Sending" => Self::Info,
+            "Deferred" | "Pending" | "Missing" | "Check others" | "Near limit" | "Suspended"
+            | "Retrying" => Self::Warning,
             "Bounced" | "Expired" | "Quarantined" | "Complained" | "Degraded" | "Failing"
-            | "Failed" | "Wrong" | "Not safe" => Self::Bad,
+            | "Failed" | "Wrong" | "Not safe" | "Paused" => Self::Bad,
             _ => Self::Neutral,
         }
     }
@@ -104,6 +107,17 @@ pub(crate) fn time(at: Option<prost_types::Timestamp>) -> Html {
     Html::all(at.as_ref().and_then(api::timestamp_from_wire).map(|at| {
         let text = at.strftime("%b %-d, %H:%M:%S UTC").to_string();
         html!(r#"<time datetime="{}" data-local>{}</time>"#, format!("{at:.0}"), text)
+    }))
+}
+
+/// A text of the API, in which each time such as 2027-01-31T09:00:00Z becomes a [`time`].
+pub(crate) fn with_times(text: &str) -> Html {
+    Html::all(text.split_inclusive(' ').map(|word| {
+        let (bare, end) = word.split_at(word.trim_end_matches([' ', '.', ',', ';', ')']).len());
+        match bare.parse::<Timestamp>() {
+            Ok(at) => html!("{}{}", time(Some(api::timestamp_to_wire(at))), end),
+            Err(_) => Html::from(word),
+        }
     }))
 }
 

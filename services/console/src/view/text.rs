@@ -68,9 +68,16 @@ pub(crate) fn capital(text: &str) -> String {
     text
 }
 
+/// `text` without the operating system's number of an error: " (os error 111)".
+pub(crate) fn plain(text: &str) -> String {
+    let mut parts = text.split(" (os error ");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |plain, part| plain + part.split_once(')').map_or(part, |(_, rest)| rest))
+}
+
 /// A text of the API as a sentence. One that begins with a name, such as a domain or a key, keeps its case.
 pub(crate) fn sentence(text: &str) -> String {
-    let mut text = text.to_owned();
+    let mut text = plain(text);
     let first_word = text.split(' ').next().unwrap_or_default();
     let is_name = first_word.contains(['.', '@', '=', '_']);
     if let Some(first) = text.get_mut(..1).filter(|_| !is_name) {

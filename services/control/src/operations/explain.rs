@@ -360,18 +360,14 @@ impl Case<'_> {
                     .to_owned()
             }
             // An early retry would only be greylisted again.
-            (Some(BounceClass::Greylisted), _) => {
-                "It is retried automatically (delivery.retry_delays).".to_owned()
-            }
+            (Some(BounceClass::Greylisted), _) => "It is retried automatically.".to_owned(),
             (_, Some(Fault::Sender | Fault::Reputation | Fault::Content)) => {
                 format!(
                     "Fix the problem that the last reply names. The message is retried automatically, or at once with: {retry}"
                 )
             }
             (_, Some(Fault::Recipient | Fault::Receiver | Fault::Network) | None) => {
-                format!(
-                    "It is retried automatically (delivery.retry_delays). To retry now: {retry}"
-                )
+                format!("It is retried automatically. To retry now: {retry}")
             }
         }
     }

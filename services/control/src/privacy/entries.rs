@@ -75,6 +75,7 @@ fn search(request: ListAuditEntriesRequest, tenant: Option<Tenant>) -> Result<Au
         with_admins: false,
         key_name: request.key_name,
         method: request.method,
+        without_searches: request.without_searches,
         since: since.unwrap_or_default(),
         limit: size.flatten().unwrap_or(DEFAULT_PAGE_SIZE) as u16,
     })

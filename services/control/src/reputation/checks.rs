@@ -148,7 +148,11 @@ pub(super) fn one_click(domain: &SendingDomain, has_page: bool) -> ReputationChe
     match (has_page, domain.is_proven()) {
         (true, true) => passed(CHECK, "bulk mail gets a link, unless it has its own"),
         (true, false) => unknown(CHECK, OWN_LINK, "Publish the domain's DNS records."),
-        (false, _) => unknown(CHECK, OWN_LINK, "Set feedback.unsubscribe_url."),
+        (false, _) => unknown(
+            CHECK,
+            OWN_LINK,
+            "The operator has to give the unsubscribe page an address (feedback.unsubscribe_url).",
+        ),
     }
 }
 

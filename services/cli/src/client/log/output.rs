@@ -5,7 +5,7 @@ use api::v1::LogCoverage;
 use clap::Args;
 use jiff::SignedDuration;
 use jiff::tz::TimeZone;
-use model::{Clock as _, SystemClock, Timestamp, escape_line};
+use model::{Clock as _, SystemClock, Timestamp, spreadsheet_cell};
 
 use crate::client::{CommonArgs, Output};
 use crate::print::{local_time, print_stderr, print_unescaped, time_in};
@@ -58,19 +58,10 @@ fn csv(lines: impl Iterator<Item: AsRef<[String]>>) -> anyhow::Result<String> {
     let mut writer =
         csv::WriterBuilder::new().quote_style(csv::QuoteStyle::NonNumeric).from_writer(Vec::new());
     for line in lines {
-        let cells = line.as_ref().iter().map(|text| harmless(text));
+        let cells = line.as_ref().iter().map(|text| spreadsheet_cell(text));
         writer.write_record(cells).context("write a line of CSV")?;
     }
     String::from_utf8(writer.into_inner().context("write CSV")?).context("write CSV")
-}
-
-/// Strangers write subjects, addresses and replies. An apostrophe keeps a spreadsheet from running one as a formula.
-fn harmless(text: &str) -> String {
-    let text = escape_line(text);
-    match text.trim_start().starts_with(['=', '+', '-', '@']) {
-        true => format!("'{text}"),
-        false => text,
-    }
 }
 
 /// Says on standard error which events an answer about the mail from `since` on lacks.

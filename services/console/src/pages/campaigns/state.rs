@@ -1,0 +1,124 @@
+//! Tells from a campaign's counts and suspensions how far it has come, and when it will be done.
+
+use api::v1::{Class, Counts, Selection, StatisticsRow, Suspension};
+
+use crate::pages::queue::is_by_guard;
+use crate::report::waiting;
+use crate::view::{Card, Html, Tone, count, facts, meter, number, percent, span, time};
+use crate::visit::Visit;
+
+#[derive(Default)]
+pub(super) struct Campaign {
+    pub(super) name: String,
+    /// That of its first message.
+    pub(super) subject: String,
+    /// When its first message was due.
+    pub(super) began: Option<prost_types::Timestamp>,
+    pub(super) counts: Counts,
+    /// Those that hold back all of its mail, or that name it.
+    pub(super) suspensions: Vec<Suspension>,
+    is_scheduled: bool,
+}
+
+impl Campaign {
+    pub(super) fn new(visit: &Visit, row: StatisticsRow, suspensions: &[Suspension]) -> Self {
+        let (name, start) = (row.campaign, row.campaign_start.unwrap_or_default());
+        let holds = |it: &Selection| {
+            let is_all_bulk = it.campaign.is_empty()
+                && it.domain.is_empty()
+                && it.provider.is_empty()
+                && it.class() != Class::Transactional;
+            (is_all_bulk || it.campaign == name)
+                && ["", visit.tenant.as_str()].contains(&it.tenant.as_str())
+        };
+        let own = suspensions.iter().filter(|it| it.selection.as_ref().is_some_and(holds));
+        let suspensions = own.cloned().collect();
+        Self {
+            name,
+            subject: start.subject,
+            began: start.send_at.or(start.accepted_at).or(row.first_hour),
+            counts: row.counts.unwrap_or_default(),
+            suspensions,
+            is_scheduled: start.send_at.is_some_and(|at| at.seconds > visit.now.as_second()),
+        }
+    }
+
+    pub(super) fn waiting(&self) -> u64 {
+        waiting(&self.counts)
+    }
+
+    pub(super) fn state(&self) -> &'static str {
+        match self.waiting() {
+            0 if self.counts.recipients == 0 => "No mail",
+            0 if self.counts.cancelled > self.counts.delivered => "Cancelled",
+            0 => "Sent",
+            _ if self.suspensions.iter().any(is_by_guard) => "Paused",
+            _ if !self.suspensions.is_empty() => "Suspended",
+            _ if self.is_scheduled => "Scheduled",
+            _ if self.counts.queued == 0 => "Retrying",
+            _ => "Sending",
+        }
+    }
+
+    /// `pace` is in deliveries per second.
+    pub(super) fn progress(&self, visit: &Visit, pace: f64) -> Card {
+        let (all, waiting) = (self.counts.accepted, self.waiting());
+        let ended = all.saturating_sub(waiting);
+        let share =
+            format!("{} of {} ({})", number(ended), count(all, "message"), percent(ended, all));
+        let has_begun = self.began.is_some_and(|at| at.seconds <= visit.now.as_second());
+        let cancelled =
+            (self.counts.cancelled > 0).then(|| count(self.counts.cancelled, "message"));
+        Card::new("Progress").with(facts([
+            ("Finished", html!("{}{}", share, meter(Tone::Info, ended, all))),
+            (if has_begun { "Began" } else { "Begins" }, time(self.began)),
+            ("Done", self.forecast(pace).into()),
+            ("Cancelled", Html::all(cancelled)),
+        ]))
+    }
+
+    /// When the rest will be sent. Empty if there is none, or if it has not begun.
+    fn forecast(&self, pace: f64) -> String {
+        match self.state() {
+            "Sending" if pace > 0.0 => {
+                let seconds = (self.counts.queued as f64 / pace).ceil() as u64;
+                format!(
+                    "In about {}, at the pace of the last minutes. Retries can take longer.",
+                    span(seconds)
+                )
+            }
+            "Sending" => "Not known: nothing was delivered in the last five minutes.".to_owned(),
+            "Retrying" => {
+                format!("All were tried. {} will be tried again.", count(self.waiting(), "message"))
+            }
+            "Paused" | "Suspended" => "Not before the mail is resumed.".to_owned(),
+            _ => String::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_campaign_that_waits_says_for_what() {
+        let counts = Counts {
+            recipients: 700,
+            accepted: 700,
+            delivered: 100,
+            queued: 600,
+            ..Counts::default()
+        };
+        let mut campaign = Campaign { counts, ..Campaign::default() };
+        assert!(campaign.forecast(2.0).starts_with("In about 5 min"));
+        campaign.is_scheduled = true;
+        assert_eq!(campaign.state(), "Scheduled");
+        campaign
+            .suspensions
+            .push(Suspension { by: model::Order::GUARD.into(), ..Suspension::default() });
+        assert_eq!(campaign.state(), "Paused");
+        (campaign.counts.queued, campaign.counts.cancelled) = (0, 600);
+        assert_eq!(campaign.state(), "Cancelled");
+    }
+}

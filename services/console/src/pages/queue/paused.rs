@@ -1,0 +1,136 @@
+//! The page that asks what should become of suspended mail. It is the only way to resume it.
+
+use api::v1::{
+    Grouping, ListSuspensionsRequest, Scope, Selection, StatisticsRequest, Suspension, TopRequest,
+};
+use tonic::Status;
+
+use super::{cancel_form, describe, is_by_guard, selection, with_selection};
+use crate::pages::Outcome;
+use crate::query::term;
+use crate::report::waiting;
+use crate::view::{
+    Card, Form, Html, Look, Page, Tone, Url, button, count, facts, notice, sentence, time,
+};
+use crate::visit::Visit;
+
+/// Leads to this page.
+pub(crate) fn review_button(visit: &Visit, selection: &Selection) -> Html {
+    let url = visit
+        .url_of(&selection.tenant, "/queue/suspended")
+        .with_some("owner", &selection.tenant)
+        .with_some("campaign", &selection.campaign)
+        .with_some("domain", &selection.domain)
+        .with_some("provider", &selection.provider);
+    button(url.with("class", &selection.class.to_string()), "Review")
+}
+
+/// The page that follows a decision about the mail that a form selects.
+pub(super) fn way_on(visit: &Visit) -> Url {
+    match (visit.text("owner"), visit.text("campaign")) {
+        (owner, name) if owner.is_empty() || name.is_empty() => visit.url("/queue"),
+        (owner, name) => visit.url_of(&owner, "/campaign").with("name", &name),
+    }
+}
+
+pub(crate) async fn show(visit: Visit) -> Outcome {
+    let suspension = find(&visit, &selection(&visit)?.unwrap_or_default()).await?;
+    let selection = suspension.selection.clone().unwrap_or_default();
+    // The guard's hold on a backlog selects less than a cancellation would, and than can be counted.
+    let is_backlog = suspension.accepted_until.is_some();
+    let waiting = if is_backlog { None } else { count_waiting(&visit, &selection).await };
+    let (tone, verb) = match is_by_guard(&suspension) {
+        true => (Tone::Bad, "The guard has paused"),
+        false => (Tone::Warning, "Somebody has suspended"),
+    };
+    let known = facts([
+        ("Waiting", Html::all(waiting.map(|waiting| count(waiting, "message")))),
+        ("By", Html::from(&suspension.by)),
+        ("Since", time(suspension.since)),
+        ("Until", time(suspension.until)),
+    ]);
+    let mut choices = vec![look_button(&visit, &selection)];
+    if visit.may(Scope::Send)
+        && !is_backlog
+        && !selection.tenant.is_empty()
+        && selection.provider.is_empty()
+    {
+        choices
+            .push(cancel_form(&visit, &selection, waiting).dialog("Cancel the rest", Look::Danger));
+    }
+    let may_resume = visit.caller.is_admin || suspension.by_tenant && visit.may(Scope::Send);
+    choices.extend(may_resume.then(|| resume_dialog(&visit, &selection, &suspension, waiting)));
+    let note = match may_resume {
+        true => {
+            "Look at the mail first. What you cancel is never sent, and what you resume cannot be called back."
+        }
+        false => "You cannot resume this mail. Ask the operator.",
+    };
+    let title = format!("{verb} the mail of the {}", describe(&selection));
+    let page = Page::new("Suspended mail")
+        .below("Queue", visit.url("/queue"))
+        .with(notice(tone, &title, html!("{}{}", sentence(&suspension.reason), known)))
+        .with(Card::new("What should become of it?").note(note).actions(choices));
+    Ok(page.into())
+}
+
+async fn find(visit: &Visit, selection: &Selection) -> Result<Suspension, Status> {
+    let listed = visit.api.operations().list_suspensions(ListSuspensionsRequest {}).await?;
+    let mut all = listed.into_inner().suspensions.into_iter();
+    // As for `Resume`, the class can be left out.
+    let is_meant =
+        |it: &Selection| it == selection || Selection { class: 0, ..it.clone() } == *selection;
+    let found = all.find(|suspension| suspension.selection.as_ref().is_some_and(is_meant));
+    found.ok_or_else(|| Status::not_found("this mail is not suspended any more"))
+}
+
+/// The number of waiting messages. `None` if no call counts exactly this selection.
+async fn count_waiting(visit: &Visit, selection: &Selection) -> Option<u64> {
+    let Selection { tenant, campaign, domain, provider, class } = selection.clone();
+    let (by, name) = match (domain.is_empty(), provider.is_empty()) {
+        (true, true) => {
+            let campaign = Some(campaign).filter(|name| !name.is_empty());
+            let request = StatisticsRequest { tenant, campaign, class, ..Default::default() };
+            let total = visit.api.log().statistics(request).await.ok()?.into_inner().total?;
+            return Some(waiting(&total));
+        }
+        _ if !campaign.is_empty() || class != 0 => return None,
+        (false, true) => (Grouping::Domain, domain),
+        (true, false) => (Grouping::Provider, provider),
+        (false, false) => return None,
+    };
+    let request = TopRequest { by: by.into(), tenant, filter: name.clone(), ..Default::default() };
+    let top = visit.api.operations().top(request).await.ok()?.into_inner();
+    let row = top.rows.iter().find(|row| row.name == name && !top.estimated)?;
+    Some(row.waiting)
+}
+
+fn look_button(visit: &Visit, selection: &Selection) -> Html {
+    if !selection.campaign.is_empty() {
+        let url = visit.url_of(&selection.tenant, "/campaign").with("name", &selection.campaign);
+        return button(url, "Review the campaign");
+    }
+    let to = (!selection.domain.is_empty()).then(|| term("to", &format!("@{}", selection.domain)));
+    let url = visit.url_of(&selection.tenant, "/messages").with("status", "waiting");
+    button(url.with_some("q", &to.unwrap_or_default()), "Review the mail")
+}
+
+fn resume_dialog(
+    visit: &Visit,
+    selection: &Selection,
+    suspension: &Suspension,
+    waiting: Option<u64>,
+) -> Html {
+    let mail =
+        waiting.map_or_else(|| "The waiting mail".to_owned(), |waiting| count(waiting, "message"));
+    let risk = match is_by_guard(suspension) {
+        true => " Mail to a bad list harms the reputation of all your mail.",
+        false => "",
+    };
+    let about = format!(
+        "{mail} will be sent now, and cannot be called back.{risk} The reason for the suspension: {}",
+        sentence(&suspension.reason)
+    );
+    let form = Form::new(visit.url("/queue/resume"), "Resume mail").about(&about);
+    with_selection(form, selection).dialog("Resume", Look::Plain)
+}
