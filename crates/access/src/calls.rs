@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::slice;
 use std::sync::LazyLock;
 
-use model::Scope::{self, Domains, Erase, Keys, Preview, Read, Send, Support, Webhooks};
+use model::Scope::{self, Domains, Erase, Keys, People, Preview, Read, Send, Support, Webhooks};
 
 use self::Recording::{Always, Frequent, Never};
-use self::Who::{Admin, Anyone, Either, Tenant};
+use self::Who::{Admin, Anyone, Either, Public, Tenant};
 
 const PACKAGE: &str = "/postrider.v1.";
 
@@ -30,6 +30,8 @@ pub struct Call {
 /// The keys that may make a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Who {
+    /// Everybody, without a key. The call is recorded only if it begins a session.
+    Public,
     /// Every valid key.
     Anyone,
     /// A tenant's key with this scope.
@@ -54,16 +56,16 @@ pub enum Recording {
 }
 
 impl Who {
-    /// Whether an admin key may make the call.
+    /// Whether an admin key counts for the call.
     pub fn includes_admins(self) -> bool {
-        !matches!(self, Self::Tenant(_))
+        !matches!(self, Self::Tenant(_) | Self::Public)
     }
 
     /// The scopes that a tenant's key must have.
     pub fn scopes(&self) -> &[Scope] {
         match self {
             Self::Tenant(scope) | Self::Either(scope) => slice::from_ref(scope),
-            Self::Anyone | Self::Admin => &[],
+            Self::Public | Self::Anyone | Self::Admin => &[],
         }
     }
 }
@@ -154,6 +156,16 @@ pub static CALLS: &[Call] = &[
     call("Webhooks/Test",                  Either(Webhooks), Always,   "POST /v1/webhooks/{name}/test",        "test_webhook"),
     call("Webhooks/Replay",                Either(Webhooks), Always,   "POST /v1/webhooks/{name}/replay",      "replay_webhook"),
     call("Webhooks/ListAttempts",          Either(Webhooks), Never,    "GET /v1/webhooks/{name}/attempts",     "list_webhook_attempts"),
+
+    call("Users/ListUsers",               Either(People),   Never,    "GET /v1/users",                        "list_users"),
+    call("Users/SetUser",                 Either(People),   Always,   "PUT /v1/users/{user}",                 "set_user"),
+    call("Users/RemoveUser",              Either(People),   Always,   "DELETE /v1/users/{user}",              "remove_user"),
+    call("Users/CreateLoginLink",         Admin,            Always,   "POST /v1/users/{user}/login-link",     "create_login_link"),
+    call("Login/GetLoginMethods",         Public,           Never,    "GET /v1/login",                        "get_login_methods"),
+    call("Login/SendLoginLink",           Public,           Never,    "POST /v1/login/send-link",             "send_login_link"),
+    call("Login/UseLoginLink",            Public,           Frequent, "POST /v1/login/use-link",              "use_login_link"),
+    call("Login/BeginSingleSignOn",       Public,           Never,    "POST /v1/login/begin-sso",             "begin_single_sign_on"),
+    call("Login/FinishSingleSignOn",      Public,           Frequent, "POST /v1/login/finish-sso",            "finish_single_sign_on"),
 
     call("Admin/ListKeys",                 Either(Keys),     Never,    "GET /v1/keys",                         "list_keys"),
     call("Admin/CreateKey",                Either(Keys),     Always,   "POST /v1/keys",                        "create_key"),

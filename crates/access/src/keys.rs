@@ -4,6 +4,7 @@
 
 mod aws;
 mod ring;
+mod sessions;
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -21,6 +22,7 @@ use tonic::{Code, Request, Status};
 pub use self::aws::AwsKeys;
 pub use self::ring::ApiKeyError;
 use self::ring::KeyRing;
+use crate::people::{People, SESSION_PREFIX};
 use crate::refusal::violations::status;
 use crate::secret::{MIN_KEY_LENGTH, digest};
 
@@ -31,6 +33,9 @@ const MAX_EXPIRY_WAIT: Duration = Duration::from_secs(86_400);
 
 /// The header in which a client names the IP address of the person that it acts for (ADR 58).
 pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("postrider-forwarded-for");
+
+/// The header in which a person with several tenants chooses one (ADR 84).
+pub const CHOSEN_TENANT: HeaderName = HeaderName::from_static("postrider-tenant");
 
 /// API keys by their SHA-256, so that the time of a lookup reveals nothing about a key.
 pub type ApiKeys = HashMap<[u8; 32], Tenant>;
@@ -58,6 +63,7 @@ pub struct Keys {
     configured: Arc<[Arc<ApiKey>]>,
     ring: Derived<DirectoryRecord, KeyRing>,
     admin_keys: AdminKeys,
+    people: People,
     /// `None`: the installation has no secret.
     aws: Option<AwsKeys>,
     /// The digests of the keys that were used since the last write.
@@ -100,11 +106,11 @@ impl VerifiedKey {
 }
 
 impl Keys {
-    /// Follows `directory`, which must be loaded.
+    /// Follows `people` and their directory, which must be loaded.
     pub fn new(
         config: ConfiguredKeys,
         aws: Option<AwsKeys>,
-        directory: Directory<DirectoryRecord>,
+        people: People,
         history: History,
         clock: Arc<dyn Clock>,
     ) -> Self {
@@ -116,7 +122,7 @@ impl Keys {
         });
         let configured: Arc<[_]> = configured.collect();
         let first = Arc::clone(&configured);
-        let ring = Derived::new(directory, move |directory| {
+        let ring = Derived::new(people.directory.clone(), move |directory| {
             KeyRing::new(first.iter().cloned().chain(created(directory)))
         });
         Self {
@@ -124,6 +130,7 @@ impl Keys {
             configured,
             ring,
             admin_keys: config.admin_keys,
+            people,
             aws,
             used: Mutex::default(),
             history,
@@ -169,6 +176,10 @@ impl Keys {
 
     /// Resolves when the key is no longer valid for this client and these scopes.
     pub async fn invalidated(self: Arc<Self>, verified: VerifiedKey) -> ApiKeyError {
+        if verified.key.name.is_person() {
+            // Boxed, so that the calls of API keys stay small.
+            return Box::pin(self.role_lost(verified)).await;
+        }
         let mut changes = self.ring.changes();
         loop {
             let key = match self.current(&verified) {
@@ -190,6 +201,12 @@ impl Keys {
     /// Verifies the key again, and returns its current settings.
     pub fn current(&self, verified: &VerifiedKey) -> Result<Arc<ApiKey>, ApiKeyError> {
         let VerifiedKey { key: before, client, scopes } = verified;
+        if before.name.is_person() {
+            let session = self.people.session_of(before, self.clock.now());
+            return session
+                .ok_or(ApiKeyError::SessionEnded)?
+                .key(Some(before.tenant.as_str()), scopes);
+        }
         let ring = self.ring.get();
         let key = ring.verify(&before.digest, *client, scopes, self.clock.now())?;
         if key.tenant != before.tenant {
@@ -199,28 +216,43 @@ impl Keys {
         Ok(Arc::clone(key))
     }
 
-    /// Verifies the API key in `headers`. If the client acts for a person, the key must allow both their addresses.
+    /// Verifies the API key or the session in `headers`. If the client acts for a person, the key must allow both their addresses.
     pub fn authenticate(
         &self,
         headers: &HeaderMap,
         client: IpAddr,
         scopes: &'static [Scope],
     ) -> Result<VerifiedKey, Status> {
-        let verified = self.verify(secret(headers)?, client, scopes)?;
+        let secret = secret(headers)?;
+        if secret.starts_with(SESSION_PREFIX) {
+            let session = self.session(headers).ok_or(ApiKeyError::SessionEnded)?;
+            return Ok(VerifiedKey {
+                key: session.key(chosen_tenant(headers), scopes)?,
+                client,
+                scopes,
+            });
+        }
+        let verified = self.verify(secret, client, scopes)?;
         match forwarded_for(headers).filter(|person| !verified.key.is_allowed_from(*person)) {
             Some(person) => Err(ApiKeyError::Network(person).into()),
             None => Ok(verified),
         }
     }
 
-    /// Whether the key in `headers` is an admin key.
+    /// Whether the key in `headers` is an admin key, or the session of an operator.
     pub fn is_admin(&self, headers: &HeaderMap) -> bool {
+        if let Some(session) = self.session(headers) {
+            return session.is_operator();
+        }
         let digest = secret(headers).ok().and_then(secret_digest);
         digest.is_some_and(|digest| self.admin_keys.contains_key(&digest))
     }
 
     /// The key in `headers`, even if it may not make this call. `None`: the client is a stranger.
     pub fn identify(&self, headers: &HeaderMap) -> Option<KnownKey> {
+        if let Some(session) = self.session(headers) {
+            return session.known_key(chosen_tenant(headers));
+        }
         let digest = secret(headers).ok().and_then(secret_digest)?;
         match self.admin_keys.get(&digest) {
             Some(name) => Some(KnownKey::Admin(name.clone())),
@@ -333,6 +365,11 @@ fn secret(headers: &HeaderMap) -> Result<&str, Status> {
 /// The address in [`FORWARDED_FOR`]. It is only the client's claim, so it must never widen what a key may do.
 pub fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
     headers.get(FORWARDED_FOR)?.to_str().ok()?.parse().ok()
+}
+
+/// The text in [`CHOSEN_TENANT`]. One that cannot be read chooses no tenant, and not the first.
+fn chosen_tenant(headers: &HeaderMap) -> Option<&str> {
+    headers.get(CHOSEN_TENANT).map(|value| value.to_str().unwrap_or_default())
 }
 
 /// Extracts a bearer token. The scheme is case-insensitive (RFC 9110 section 11.1).

@@ -7,6 +7,7 @@ pub mod calls;
 pub mod keys;
 pub mod memory;
 pub mod own_mail;
+pub mod people;
 pub mod refusal;
 pub mod secret;
 

@@ -1,7 +1,9 @@
 //! Declares where each kind of record is stored, and how.
 
 use api::StoredWebhook;
-use api::internal::{AcmeAccount, BackupStatus, BlocklistRecord, IssuedCertificate, NoticeLedger};
+use api::internal::{
+    AcmeAccount, BackupStatus, BlocklistRecord, IssuedCertificate, NoticeLedger, PersonRecord,
+};
 use api::v1::TlsExemption;
 use bytes::Bytes;
 use model::{DirectoryRecord, Order};
@@ -66,6 +68,11 @@ impl Setting for BackupStatus {
 /// The key is `<channel>.<tenant>`.
 impl Setting for NoticeLedger {
     const NAME: &'static str = "notices";
+}
+
+/// The key is a hash of the address.
+impl Setting for PersonRecord {
+    const NAME: &'static str = "person";
 }
 
 /// The stored form of a [`Setting`].

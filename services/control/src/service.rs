@@ -40,6 +40,7 @@ use crate::limits::LimitsService;
 use crate::messages::MessagesService;
 use crate::messages::logged::Logged;
 use crate::operations::{Jobs, OperationsService, Orders, Snapshots};
+use crate::people::{self, LoginSettings};
 use crate::privacy::follow_erasures;
 use crate::problems::notices::{self, NoticeSettings};
 use crate::problems::{Checks, ProblemsService};
@@ -77,6 +78,10 @@ pub struct Deps {
     pub has_unsubscribe_page: bool,
     /// Where the operator is told of problems.
     pub notices: NoticeSettings,
+    /// How people log in.
+    pub login: LoginSettings,
+    /// How long the session of a person lasts.
+    pub session_lifetime: Duration,
     /// The longest that a message may be in the queue.
     pub longest_stay: Duration,
     /// The registry for its metrics.
@@ -138,7 +143,11 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let dmarc = DmarcService { domains: Arc::clone(&domains), store: queue.dmarc() };
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
     let services = kept::services(&deps, &tenants, &erasures, &suppressions.writer, memory).await;
+    let (users, login) =
+        people::start(&deps.login, deps.session_lifetime, &tenants, access, tasks)?;
     Ok(services
+        .add_service(users)
+        .add_service(login)
         .add_service(sources(&deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
         .add_service(problems(&deps, &operations, blocklists.clone(), tasks).await)

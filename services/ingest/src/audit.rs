@@ -70,6 +70,9 @@ async fn record_call(
 ) -> Response {
     let rules = calls::find(request.uri().path()).map(|call| (call.who, call.recording));
     let (who, recording) = rules.unwrap_or((Who::Admin, Recording::Always));
+    if who == Who::Public {
+        return record_login(trail, recording, request, next).await;
+    }
     // The service `Identity` describes the key. Other calls that are not recorded do not need it.
     let needs_key = recording != Recording::Never || who == Who::Anyone;
     let key = needs_key.then(|| match request.extensions().get() {
@@ -108,6 +111,24 @@ async fn record_call(
             frame
         }))
     })
+}
+
+/// Records a call without a key if it has begun a session. Only its answer says whose session that is.
+async fn record_login(
+    trail: Arc<Trail>,
+    recording: Recording,
+    request: Request,
+    next: Next,
+) -> Response {
+    let method = method(request.uri().path());
+    let client: Option<IpAddr> = request.extensions().get().copied();
+    let forwarded_for = forwarded_for(request.headers());
+    let mut answer = next.run(request).await;
+    if let (Some(key), Some(method)) = (answer.extensions_mut().remove::<KnownKey>(), method) {
+        let (request, result) = (RequestBytes::default(), Some(Code::Ok));
+        drop(OpenCall { trail, key, method, recording, client, forwarded_for, request, result });
+    }
+    answer
 }
 
 /// The middleware after admission, which has unpacked the request or converted it from JSON.

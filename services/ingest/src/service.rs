@@ -11,6 +11,7 @@ use access::Access;
 use access::keys::{AwsKeys, Keys};
 use access::memory::Memory;
 use access::own_mail::{Letters, OwnMail};
+use access::people::People;
 use anyhow::Context as _;
 use axum::Router;
 use model::Clock;
@@ -119,10 +120,11 @@ impl Ingest {
     /// Loads the keys and the other state that all calls share. `tasks` keep it up to date.
     pub async fn access(&self, tasks: &Tasks) -> Access {
         let Self { config, deps, .. } = self;
-        let directory = deps.records.follow().await;
+        let directory = deps.records.follow::<model::DirectoryRecord>().await;
         let (history, clock) = (deps.history.clone(), Arc::clone(&deps.clock));
         let aws = deps.aws_keys.clone();
-        let keys = Arc::new(Keys::new(config.keys(), aws, directory.clone(), history, clock));
+        let people = People { records: deps.records.follow().await, directory: directory.clone() };
+        let keys = Arc::new(Keys::new(config.keys(), aws, people, history, clock));
         let flush_uses = Arc::clone(&keys).flush_uses(tasks.shutdown().clone());
         tasks.keep_draining("keep uses of API keys", flush_uses);
         Access {

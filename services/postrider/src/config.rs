@@ -4,6 +4,7 @@ mod backup;
 mod domains;
 mod health;
 mod log;
+mod login;
 mod message_log;
 mod nats;
 mod notices;
@@ -25,6 +26,7 @@ pub use self::backup::{Backup, RawBackup};
 pub use self::domains::{Domains, RawDomains};
 pub use self::health::{HealthPort, RawHealthPort};
 pub use self::log::{Log, RawLog};
+pub use self::login::RawLogin;
 pub(crate) use self::message_log::MIN_LOG_BYTES;
 pub use self::message_log::RawMessageLog;
 pub use self::nats::{Nats, RawNats};
@@ -71,6 +73,8 @@ pub struct RawConfig {
     pub events: events::config::RawConfig,
     /// The web console.
     pub console: console::config::RawConfig,
+    /// How people log in. The ingest service reads it.
+    pub login: RawLogin,
     /// The simulator.
     pub mailsim: mailsim::config::RawConfig,
 }
@@ -112,6 +116,8 @@ pub struct Config {
     pub events: events::config::Config,
     /// The web console.
     pub console: console::config::Config,
+    /// How people log in.
+    pub login: control::LoginSettings,
     /// The simulator.
     pub mailsim: mailsim::config::Config,
 }
@@ -178,6 +184,8 @@ impl TryFrom<RawConfig> for Config {
         let backup = keep(&mut faults, Backup::try_from(raw.backup));
         let domains = keep(&mut faults, Domains::try_from(raw.domains));
         let suppression = keep(&mut faults, raw.suppression.try_into());
+        let public = &raw.ingest.https;
+        let login = keep(&mut faults, raw.login.validate(&public.listen, &public.hostname));
         let ingest = keep(&mut faults, raw.ingest.try_into());
         let delivery = keep(&mut faults, raw.delivery.try_into());
         let feedback = keep(&mut faults, raw.feedback.try_into());
@@ -204,6 +212,7 @@ impl TryFrom<RawConfig> for Config {
                 egress: egress?,
                 events: events?,
                 console: console?,
+                login: login?,
                 mailsim: mailsim?,
             })
         };

@@ -45,15 +45,30 @@ pub enum ApiKeyError {
     /// The key lacks this scope.
     #[error("the API key does not have the scope {0}, which this needs; use one that has it")]
     Scope(Scope),
+    /// The token of a person's session is unknown or has expired.
+    #[error("the session has ended; log in again")]
+    SessionEnded,
+    /// The person has no role in the tenant that the call names.
+    #[error("you have no role in this tenant; ask one of its owners for one")]
+    NoRole,
+    /// The person's role lacks this scope.
+    #[error(
+        "your role does not allow this (it needs the scope {0}); ask an owner for another role"
+    )]
+    Role(Scope),
 }
 
 impl ApiKeyError {
     fn code(&self) -> Code {
         match self {
-            Self::Unknown | Self::Expired(_) | Self::Network(_) | Self::AdminNetwork(_) => {
-                Code::Unauthenticated
+            Self::Unknown
+            | Self::Expired(_)
+            | Self::Network(_)
+            | Self::AdminNetwork(_)
+            | Self::SessionEnded => Code::Unauthenticated,
+            Self::AdminKey | Self::Scope(_) | Self::NoRole | Self::Role(_) => {
+                Code::PermissionDenied
             }
-            Self::AdminKey | Self::Scope(_) => Code::PermissionDenied,
         }
     }
 
@@ -63,7 +78,9 @@ impl ApiKeyError {
             Self::AdminKey => "ADMIN_KEY",
             Self::Expired(_) => "API_KEY_EXPIRED",
             Self::Network(_) | Self::AdminNetwork(_) => "API_KEY_NETWORK",
-            Self::Scope(_) => "API_KEY_SCOPE",
+            Self::Scope(_) | Self::Role(_) => "API_KEY_SCOPE",
+            Self::SessionEnded => "SESSION_ENDED",
+            Self::NoRole => "OTHER_TENANT",
         }
     }
 }

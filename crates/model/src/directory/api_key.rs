@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 
 use crate::tenant::{NameError, check_name};
-use crate::{Class, Tenant};
+use crate::{Address, Class, Tenant};
 
 /// A tenant's API key. Only the digest of its secret is kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,11 +121,21 @@ pub fn parse_network(text: &str) -> Result<IpNet, String> {
     Ok(network)
 }
 
-/// The name of an API key.
+/// The name of an API key, or the address of a person, whose session acts as a key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct KeyName(Arc<str>);
 
 impl KeyName {
+    /// The name of a person's sessions. No stored key has it, and it must not become part of a subject.
+    pub fn of_person(address: &Address) -> Self {
+        Self(address.to_string().into())
+    }
+
+    /// Whether it comes from [`Self::of_person`].
+    pub fn is_person(&self) -> bool {
+        self.0.contains('@')
+    }
+
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -1,16 +1,19 @@
 //! Describes the key of a call, gives its AWS credentials, and begins and ends sessions.
 
 use access::keys::{ApiKeyError, KnownKey};
+use access::people::person_id;
 use access::refusal::violations::status;
 use api::v1::identity_server::Identity;
 use api::v1::{
     AwsCredentials, Caller, GetAwsCredentialsRequest, LogInRequest, LogOutRequest, LogOutResponse,
-    WhoAmIRequest,
+    Role, WhoAmIRequest,
 };
+use model::KeyName;
 use tonic::{Code, Request, Response, Status};
 
 use super::sessions::{Logouts, Session};
 use crate::answer::change::not_changed;
+use crate::people::Staff;
 use crate::tenants::Tenants;
 
 /// The service `postrider.v1.Identity`. Admission has checked the key already.
@@ -42,6 +45,11 @@ impl Identity for IdentityService {
         &self,
         request: Request<LogOutRequest>,
     ) -> Result<Response<LogOutResponse>, Status> {
+        let name = name_of(key_of(&request)?);
+        if name.is_person() {
+            Staff::of(&self.tenants).log_out(&person_id(name.as_str())).await?;
+            return Ok(Response::new(LogOutResponse {}));
+        }
         let session = Session::parse(&request.get_ref().session, self.tenants.clock.now())?;
         let ended = self.logouts.end(key_of(&request)?, &session, &self.tenants);
         ended.await.map_err(|error| not_changed("the session", &error))?;
@@ -55,6 +63,10 @@ impl Identity for IdentityService {
         let KnownKey::Tenant(key) = key_of(&request)? else {
             return Err(ApiKeyError::AdminKey.into());
         };
+        if key.name.is_person() {
+            let problem = "a session has no AWS credentials; use an API key";
+            return Err(status(Code::PermissionDenied, "API_KEY_SCOPE", problem));
+        }
         let aws = self.tenants.keys.aws()?;
         Ok(Response::new(AwsCredentials {
             access_key_id: aws.id(&key.digest),
@@ -68,11 +80,24 @@ fn key_of<T>(request: &Request<T>) -> Result<&KnownKey, Status> {
     key.ok_or_else(|| Status::unavailable("the API key is too new; try again"))
 }
 
-fn describe(key: &KnownKey, tenants: &Tenants) -> Caller {
+fn name_of(key: &KnownKey) -> &KeyName {
     match key {
-        KnownKey::Admin(name) => {
-            Caller { is_admin: true, key_name: name.to_string(), ..Caller::default() }
-        }
+        KnownKey::Admin(name) => name,
+        KnownKey::Tenant(key) => &key.name,
+    }
+}
+
+fn describe(key: &KnownKey, tenants: &Tenants) -> Caller {
+    let people = tenants.keys.people();
+    let person = people.get(&person_id(name_of(key).as_str()));
+    let roles = person.map(|person| people.roles(&person)).unwrap_or_default();
+    match key {
+        KnownKey::Admin(name) => Caller {
+            is_admin: true,
+            key_name: name.to_string(),
+            role: i32::from(if name.is_person() { Role::Operator } else { Role::Unspecified }),
+            ..Caller::default()
+        },
         KnownKey::Tenant(key) => Caller {
             is_admin: false,
             tenant: key.tenant.to_string(),
@@ -80,6 +105,11 @@ fn describe(key: &KnownKey, tenants: &Tenants) -> Caller {
             scopes: key.scopes.iter().map(|scope| api::key_scope_to_wire(*scope).into()).collect(),
             expires_at: key.expires_at.map(api::timestamp_to_wire),
             session: String::new(),
+            role: roles
+                .iter()
+                .find(|(tenant, _)| *tenant == key.tenant)
+                .map_or(0, |(_, role)| i32::from(*role)),
+            tenants: roles.iter().map(|(tenant, _)| tenant.to_string()).collect(),
             quotas: tenants.directory.tenant(&key.tenant, |it| api::quotas_to_wire(&it.quotas)),
         },
     }

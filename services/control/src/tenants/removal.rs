@@ -1,6 +1,6 @@
 //! Removes a tenant, so that a later tenant with the same name inherits nothing.
 //!
-//! Permanent data is erased: keys, domains, webhooks, orders, suppressions, opt-outs, pool rules and the guard's records. Events, timelines and counters
+//! Permanent data is erased: keys, roles, domains, webhooks, orders, suppressions, opt-outs, pool rules and the guard's records. Events, timelines and counters
 //! expire by themselves. Until then, a [`Removal`] in the directory hides them.
 //!
 //! Invariant: the tenant's own record is removed last, so an interrupted removal can be repeated.
@@ -19,6 +19,7 @@ use tonic::Status;
 use super::Tenants;
 use crate::answer::change::not_changed;
 use crate::operations::Orders;
+use crate::people::Staff;
 use crate::reputation::GuardRecords;
 use crate::sources::forget_tenant;
 use crate::suppressions::Writer;
@@ -51,6 +52,7 @@ impl Remover {
         self.tenants.add(name, api::v1::Tenant::default()).await?;
         self.revoke_keys(name).await?;
         let removal = self.record_removal(name, Duration::ZERO).await?;
+        Staff::of(&self.tenants).remove_tenant(name).await?;
         self.webhooks.remove_all(name).await?;
         self.orders.close(&removal).await?;
         self.guard.erase(name).await?;

@@ -21,6 +21,8 @@ const SHOWN: &[&str] = &[
 ];
 /// The fields with recipients. They are shown by their keys.
 const RECIPIENTS: &[&str] = &["recipient", "addresses", "contacts"];
+/// The field with the address of a person whose role changes. An auditor needs it, and she is no recipient.
+const PERSON: &str = "user";
 /// The limits of an entry. It has room for all addresses of an erasure.
 const MAX_FIELDS: usize = 32;
 const MAX_ITEMS: usize = 100;
@@ -131,7 +133,7 @@ fn string(name: &str, text: &str) -> Option<String> {
         return Some(origin.chars().take(MAX_CHARS).collect());
     }
     let printable = text.chars().filter(|letter| !letter.is_control());
-    SHOWN.contains(&name).then(|| printable.take(MAX_CHARS).collect())
+    (SHOWN.contains(&name) || name == PERSON).then(|| printable.take(MAX_CHARS).collect())
 }
 
 #[cfg(test)]
@@ -170,6 +172,8 @@ mod tests {
             }
         }
         assert!(shown.contains("tenant-text") && shown.contains("key:"));
+        assert!(shown.contains("user@example.com"), "a person is named");
+        let shown = shown.replace("user@example.com", "");
         for hidden in ["@", "password", "secret", "private_key", "sha256", "note", "proxy", "url"] {
             assert!(!shown.contains(hidden), "{hidden}");
         }

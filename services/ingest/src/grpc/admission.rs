@@ -35,7 +35,7 @@ use self::entries::Shape;
 use super::connections::{Call, Peer};
 use crate::config::Config;
 
-/// Our own services need an API key. Health and reflection are public.
+/// Our own services need an API key, except for the calls that log in. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
 const SUBMISSION: &str = "/postrider.v1.Submission/";
 const REFLECTION: &str = "/grpc.reflection.";
@@ -185,8 +185,8 @@ impl Admission {
         peer: &Arc<Peer>,
     ) -> Result<(Request, CallGuard, Option<KeyInvalidated>), Status> {
         let path = request.uri().path();
-        let (method, is_private) = (Method::of(path), path.starts_with(PRIVATE));
-        let who = calls::find(path).map(|call| &call.who);
+        let (method, who) = (Method::of(path), calls::find(path).map(|call| &call.who));
+        let is_private = path.starts_with(PRIVATE) && who != Some(&Who::Public);
         let is_for_admins = is_private && who.is_none_or(|who| who.includes_admins());
         let is_admin = is_for_admins && self.keys.is_admin(request.headers());
         if is_admin {
@@ -205,7 +205,7 @@ impl Admission {
                 peer.belongs_to(verified.tenant());
                 match who {
                     Some(Who::Admin) => Caller::Tenant(verified.tenant().clone()).check_admin()?,
-                    Some(Who::Anyone | Who::Tenant(_) | Who::Either(_)) => {}
+                    Some(Who::Public | Who::Anyone | Who::Tenant(_) | Who::Either(_)) => {}
                     None => return Err(Status::unimplemented("this server has no such call")),
                 }
                 let acquired = self.acquire(verified.tenant(), method).await?;
@@ -228,10 +228,20 @@ impl Admission {
         }
         let closed = || Some(Arc::clone(&self.keys).invalidated(verified.clone()?).boxed());
         // Other calls only lose their input. Messages that were already read are still answered.
-        let watch_closed = matches!(method, Method::Watch).then(closed).flatten();
+        let watch_closed = match method {
+            Method::Watch if is_admin => self.operator_left(request.headers()),
+            Method::Watch => closed(),
+            Method::Submit(_) | Method::Stream(_) | Method::Lookup | Method::Other => None,
+        };
         let input_closed = closed();
         let request = self.read(request, method, verified, input_closed, &guard.messages)?;
         Ok((request, guard, watch_closed))
+    }
+
+    /// `None` for an admin key, which is valid as long as the process runs.
+    fn operator_left(&self, headers: &HeaderMap) -> Option<KeyInvalidated> {
+        let session = self.keys.session(headers)?;
+        Some(Arc::clone(&self.keys).operator_left(session).boxed())
     }
 
     /// Acquires the permits of the call itself. Its messages get their own.

@@ -2,6 +2,7 @@
 
 mod schemas;
 
+use access::calls::{self, Who};
 use api::json::input_fields;
 use serde_json::{Value, json};
 
@@ -83,6 +84,10 @@ fn operation(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
     });
     if let Some(description) = comment(&call.parent_file(), call.path()) {
         operation["description"] = description.into();
+    }
+    let row = calls::find(&format!("/{}/{}", call.parent_service().full_name(), call.name()));
+    if row.is_some_and(|row| row.who == Who::Public) {
+        operation["security"] = json!([]);
     }
     if endpoint.has_body() {
         let in_path: Vec<&str> = endpoint.path_fields().collect();

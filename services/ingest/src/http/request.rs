@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use access::keys::FORWARDED_FOR;
+use access::keys::{CHOSEN_TENANT, FORWARDED_FOR};
 use access::refusal::Refusal;
 use access::refusal::violations::{Violations, quoted};
 use api::json::{JsonError, count_values, read_message, well_formed};
@@ -24,8 +24,8 @@ use crate::grpc::admission::{Framing, JsonBody};
 use crate::grpc::submission::{BATCH_LIMIT, Unreadable};
 
 /// The headers that the call keeps.
-const FORWARDED: [HeaderName; 3] =
-    [header::AUTHORIZATION, FORWARDED_FOR, HeaderName::from_static("traceparent")];
+const FORWARDED: [HeaderName; 4] =
+    [header::AUTHORIZATION, FORWARDED_FOR, CHOSEN_TENANT, HeaderName::from_static("traceparent")];
 const KEY_FIELD: &str = "idempotency_key";
 /// The maximum bytes of the query of a call with a body. Such a call is charged memory only for its body.
 const MAX_QUERY_BYTES: usize = 256;

@@ -242,6 +242,8 @@ pub(crate) async fn api(
         webhook_addresses: config.events.webhooks.dialable(),
         has_unsubscribe_page: config.feedback.unsubscribe_url.is_some(),
         notices: config.notices.settings.clone(),
+        login: config.login.clone(),
+        session_lifetime: config.console.session_lifetime,
         longest_stay: config.ingest.longest_stay(),
         metrics: observed.metrics.clone(),
     };

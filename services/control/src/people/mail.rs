@@ -1,0 +1,183 @@
+//! Mails the links that people ask for, in the background, so that no answer shows who has an account.
+//!
+//! Invariant: the limits on mail never leave a person who has logged in before without a link that works.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use access::own_mail::{Letter, OwnMail};
+use access::people::valid_until;
+use anyhow::Context as _;
+use api::internal::PersonRecord;
+use model::{Address, Tenant, Timestamp};
+use runtime::Tasks;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::staff::{LINK_LIFETIME, Staff, Token};
+use super::{link_url, new_secret};
+
+/// The mails that a person gets at once. Until she logs in, each further one waits for her links to expire.
+const MAX_UNUSED_MAILS: u32 = 3;
+/// The mails in a [`PERIOD`] to the people of one tenant who have never logged in. An owner can add any address.
+const MAX_FIRST_MAILS: u32 = 50;
+const PERIOD: Duration = Duration::from_secs(3600);
+/// The requests that can wait for their mail.
+const MAX_WAITING: usize = 256;
+
+/// Passes requests to the task that mails links.
+pub(super) struct Mailer {
+    staff: Staff,
+    /// The ids of people.
+    waiting: mpsc::Sender<String>,
+}
+
+/// The state of that task.
+struct Sender {
+    staff: Staff,
+    console_url: String,
+    own_mail: OwnMail,
+    first_mails: FirstMails,
+}
+
+/// The mails to people who have never logged in, by tenant, in this process.
+#[derive(Default)]
+struct FirstMails {
+    since: Timestamp,
+    counts: HashMap<Tenant, u32>,
+}
+
+impl Mailer {
+    pub(super) fn start(
+        staff: Staff,
+        console_url: String,
+        own_mail: OwnMail,
+        tasks: &Tasks,
+    ) -> Self {
+        let (waiting, ids) = mpsc::channel(MAX_WAITING);
+        let sender = Sender {
+            staff: staff.clone(),
+            console_url,
+            own_mail,
+            first_mails: FirstMails::default(),
+        };
+        tasks.keep("mail login links", sender.run(ids));
+        Self { staff, waiting }
+    }
+
+    /// Has a link mailed to the person with this id, if she exists and may get one. Does not wait.
+    pub(super) fn ask_for(&self, id: String) {
+        let now = self.staff.clock.now();
+        let is_due = self.staff.people.get(&id).is_some_and(|person| may_get_mail(&person, now));
+        if is_due && self.waiting.try_send(id).is_err() {
+            tracing::debug!("login link not mailed, too many are waiting");
+        }
+    }
+}
+
+impl Sender {
+    async fn run(mut self, mut ids: mpsc::Receiver<String>) {
+        while let Some(id) = ids.recv().await {
+            if let Err(error) = self.send(&id).await {
+                tracing::warn!(error = format!("{error:#}"), "login link not mailed");
+            }
+        }
+    }
+
+    async fn send(&mut self, id: &str) -> anyhow::Result<()> {
+        let now = self.staff.clock.now();
+        let Some(person) = self.staff.people.get(id).filter(|person| may_get_mail(person, now))
+        else {
+            return Ok(());
+        };
+        let Some((tenant, _)) = self.staff.people.roles(&person).into_iter().next() else {
+            return Ok(());
+        };
+        if person.last_login_at.is_none() && !self.first_mails.admit(tenant, now) {
+            return Ok(());
+        }
+        let link = Token::link(id, now);
+        let add = |person: &mut PersonRecord| {
+            if person.roles.is_empty() || !may_get_mail(person, now) {
+                return Err(Status::cancelled("another process was first"));
+            }
+            person.unused_mails = person.unused_mails.saturating_add(1);
+            link.add_to(&mut person.links, now);
+            Ok(())
+        };
+        match self.staff.change(id, add).await {
+            Err(status) if status.code() == tonic::Code::Cancelled => return Ok(()),
+            stored => stored.context("store the link")?,
+        };
+        let to = Address::accept(&person.address).context("read the address")?;
+        let letter = letter(to, &link_url(&self.console_url, &link.text));
+        self.own_mail.send(letter).await.context("queue the mail")
+    }
+}
+
+impl FirstMails {
+    /// Counts a mail. Returns false if the tenant has had its share.
+    fn admit(&mut self, tenant: Tenant, now: Timestamp) -> bool {
+        if now >= self.since + PERIOD {
+            *self = Self { since: now, counts: HashMap::new() };
+        }
+        let count = self.counts.entry(tenant.clone()).or_default();
+        *count = count.saturating_add(1);
+        if *count == MAX_FIRST_MAILS + 1 {
+            tracing::warn!(%tenant, "too many login links for new people, mailing no more for up to an hour");
+        }
+        *count <= MAX_FIRST_MAILS
+    }
+}
+
+fn may_get_mail(person: &PersonRecord, now: Timestamp) -> bool {
+    person.unused_mails < MAX_UNUSED_MAILS
+        || person.links.iter().all(|link| valid_until(link, now).is_none())
+}
+
+fn letter(to: Address, url: &str) -> Letter {
+    let minutes = LINK_LIFETIME.as_secs() / 60;
+    Letter {
+        key: format!("login-{}", new_secret()),
+        // From a tenant's domain, a bounce or an automatic reply could bring the link to that tenant's mail server.
+        tenant: Tenant::operator(),
+        to: vec![to],
+        subject: "Log in to Postrider".to_owned(),
+        text: format!(
+            "Open this link to log in to Postrider:\n\n{url}\n\n\
+             It works once, for {minutes} minutes. If you did not ask for it, you can ignore this mail.\n"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stranger_neither_floods_a_mailbox_nor_locks_its_owner_out() {
+        let mut person = PersonRecord::default();
+        for second in 0..3600 {
+            let now = Timestamp::from_second(second).unwrap();
+            if may_get_mail(&person, now) {
+                person.unused_mails += 1;
+                Token::link("id", now).add_to(&mut person.links, now);
+            }
+            assert!(person.links.iter().any(|link| valid_until(link, now).is_some()));
+        }
+        assert_eq!(person.unused_mails, 6);
+    }
+
+    #[test]
+    fn each_tenant_has_its_share_of_mails_to_new_people() {
+        let (mut mails, now) = (FirstMails::default(), Timestamp::from_second(10_000).unwrap());
+        let mut admitted = |tenant: &str, now: Timestamp| {
+            (0..100).filter(|_| mails.admit(tenant.parse().unwrap(), now)).count()
+        };
+        assert_eq!(
+            [admitted("acme", now), admitted("acme", now), admitted("globex", now)],
+            [50, 0, 50]
+        );
+        assert_eq!(admitted("acme", now + PERIOD), 50);
+    }
+}
