@@ -7,7 +7,7 @@ use clap::Subcommand;
 use crate::client::flow::{limit, problems, suspend, tls, top};
 use crate::client::log::{self, stats, usage};
 use crate::client::message::{cancel, content, send, status, why};
-use crate::client::privacy::{audit, erase, whoami};
+use crate::client::privacy::{audit, erase, user, whoami};
 use crate::client::reputation::{self, guard};
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
@@ -26,7 +26,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Protect the reputation", &["reputation", "guard", "blocklist"]),
     ("Manage senders and recipients", &["domain", "suppression", "tenant", "key", "apply"]),
-    ("Protect data", &["erase", "audit", "whoami"]),
+    ("Protect data", &["user", "erase", "audit", "whoami"]),
     ("Choose where mail leaves from", &["relay", "source", "pool"]),
 ];
 
@@ -61,6 +61,8 @@ pub enum Command {
     Tenant(tenant::TenantArgs),
     /// Manage API keys.
     Key(key::KeyArgs),
+    /// Manage the people who log in to the console, and their roles.
+    User(user::UserArgs),
     /// Show whose key you are using, and what it may do.
     Whoami(whoami::WhoamiArgs),
     /// Show who changed or exported what, when, and from where.
@@ -126,6 +128,7 @@ impl Command {
             Self::Suppression(args) => suppression::run(args).await,
             Self::Tenant(args) => tenant::run(args).await,
             Self::Key(args) => key::run(args).await,
+            Self::User(args) => user::run(args).await,
             Self::Whoami(args) => whoami::run(args).await,
             Self::Audit(args) => audit::run(args).await,
             Self::Erase(args) => erase::run(args).await,

@@ -14,6 +14,8 @@ use tonic::{Request, Status};
 pub(crate) struct Credentials {
     authorization: MetadataValue<Ascii>,
     browser: MetadataValue<Ascii>,
+    /// The choice of a person who has several tenants. The API ignores it for a key.
+    tenant: Option<MetadataValue<Ascii>>,
 }
 
 impl Interceptor for Credentials {
@@ -21,6 +23,9 @@ impl Interceptor for Credentials {
         let metadata = request.metadata_mut();
         metadata.insert("authorization", self.authorization.clone());
         metadata.insert("postrider-forwarded-for", self.browser.clone());
+        if let Some(tenant) = &self.tenant {
+            metadata.insert("postrider-tenant", tenant.clone());
+        }
         Ok(request)
     }
 }
@@ -44,8 +49,16 @@ impl Client {
             credentials: Credentials {
                 authorization,
                 browser: browser.to_string().parse().map_err(refuse)?,
+                tenant: None,
             },
         })
+    }
+
+    /// The same caller in `tenant`. Without one, the API chooses.
+    pub(crate) fn in_tenant(mut self, tenant: Option<&str>) -> Self {
+        self.credentials.tenant =
+            tenant.filter(|name| !name.is_empty()).and_then(|name| name.parse().ok());
+        self
     }
 
     /// The same caller on another connection.

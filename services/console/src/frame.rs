@@ -1,6 +1,6 @@
 //! The frame around every page: the menu, the title, the current problems, and the notice about the last change.
 
-use api::v1::Scope;
+use api::v1::{Role, Scope};
 use askama::Template;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
@@ -29,6 +29,7 @@ const MENU: [(&str, &[Entry]); 3] = [
         ("Suppressions", "/suppressions", Icon::BAN,      READ),
         ("API keys",     "/keys",         Icon::KEY,      Some(Scope::Keys)),
         ("Webhooks",     "/webhooks",     Icon::WEBHOOK,  Some(Scope::Webhooks)),
+        ("People",       "/people",       Icon::PEOPLE,   Some(Scope::People)),
         ("Settings",     "/settings",     Icon::SLIDERS,  READ),
     ]),
     ("Operations", &[
@@ -107,12 +108,19 @@ fn menu(visit: &Visit, section: &str) -> Menu {
         MENU.map(|(name, entries)| (name, Vec::from_iter(entries.iter().filter_map(entry))));
     let switch = |tenant: &String| link(Url::new(section).with("tenant", tenant), tenant);
     let mut tenants: Vec<Html> = visit.tenants.iter().map(switch).collect();
-    let (tenant, role) = match visit.caller.is_admin {
+    let (tenant, kind_of_key) = match visit.caller.is_admin {
         true => {
             tenants.push(link(visit.url("/tenants"), "All tenants…"));
             (&visit.tenant, "Admin key")
         }
         false => (&visit.caller.tenant, "API key"),
+    };
+    let role = match visit.caller.role() {
+        Role::Unspecified => kind_of_key,
+        Role::Viewer => "Viewer",
+        Role::Support => "Support",
+        Role::Owner => "Owner",
+        Role::Operator => "Operator",
     };
     let has_links = |(name, links): &(&str, Vec<Html>)| name.is_empty() || !links.is_empty();
     Menu {

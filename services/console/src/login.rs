@@ -1,21 +1,55 @@
-//! Logs in and out.
+//! Logs in with a key, and logs out. [`person`] has the logins of people.
+
+pub(crate) mod person;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use api::v1::{LogInRequest, LogOutRequest, WhoAmIRequest};
+use api::v1::{GetLoginMethodsRequest, LogInRequest, LogOutRequest, LoginMethods, WhoAmIRequest};
 use askama::Template;
 use axum::extract::{Extension, Form, Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
+use parking_lot::Mutex;
 use runtime::client_behind;
 use serde::Deserialize;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use crate::client::Client;
 use crate::session::Cookie;
 use crate::view::{Url, sentence};
 use crate::visit::App;
+
+/// How long the console believes what the API has said about the ways to log in.
+const METHODS_LIFETIME: Duration = Duration::from_secs(60);
+/// The form for a key must appear even if the API hangs.
+const METHODS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The ways to log in, as the API last named them, and when.
+#[derive(Default)]
+pub(crate) struct Methods(Mutex<(Option<Instant>, LoginMethods)>);
+
+impl Methods {
+    fn last(&self) -> LoginMethods {
+        self.0.lock().1.clone()
+    }
+
+    /// Asks the API, unless it has answered lately. If it does not answer, the last answer stays.
+    async fn refresh(&self, app: &App, peer: SocketAddr) {
+        let asked_at = self.0.lock().0;
+        if asked_at.is_some_and(|at| at.elapsed() < METHODS_LIFETIME) {
+            return;
+        }
+        let Ok(client) = Client::new(&app.login_channel, "", peer.ip()) else { return };
+        let mut login = client.login();
+        let asking = login.get_login_methods(GetLoginMethodsRequest {});
+        if let Ok(Ok(methods)) = tokio::time::timeout(METHODS_TIMEOUT, asking).await {
+            *self.0.lock() = (Some(Instant::now()), methods.into_inner());
+        }
+    }
+}
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -30,10 +64,18 @@ pub(crate) struct Fields {
 struct Login<'a> {
     next: &'a str,
     problem: &'a str,
+    has_links: bool,
+    /// Empty: there is no single sign-on.
+    sign_on_url: String,
 }
 
-pub(crate) async fn form(Query(fields): Query<Fields>) -> Response {
-    show(StatusCode::OK, &fields.next, "")
+pub(crate) async fn form(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<SocketAddr>,
+    Query(fields): Query<Fields>,
+) -> Response {
+    app.login_methods.refresh(&app, peer).await;
+    show(&app, StatusCode::OK, &fields.next, "")
 }
 
 pub(crate) async fn with_key(
@@ -61,7 +103,7 @@ pub(crate) async fn with_link(
         }
         None => {
             let problem = "This link works only once. Log in with a key, or restart Postrider to get a new link.";
-            show(StatusCode::FORBIDDEN, "", problem)
+            show(&app, StatusCode::FORBIDDEN, "", problem)
         }
     }
 }
@@ -74,9 +116,9 @@ pub(crate) async fn log_out(
     match end_session(&app, peer, &headers).await {
         Err(status) if status.code() != Code::Unauthenticated => {
             tracing::debug!(%status, "session not ended");
-            let problem = "This browser is logged out, but the API has not ended the session. If its cookie may have been copied, revoke the key.";
+            let problem = "This browser is logged out, but the API has not ended the session. If its cookie may have been copied, log in and out again later, or revoke the key.";
             let cookie = [(header::SET_COOKIE, Cookie::Session.removal())];
-            (cookie, show(StatusCode::SERVICE_UNAVAILABLE, "", problem)).into_response()
+            (cookie, show(&app, StatusCode::SERVICE_UNAVAILABLE, "", problem)).into_response()
         }
         Ok(()) | Err(_) => ask_for_key(""),
     }
@@ -95,20 +137,28 @@ async fn log_in(app: &App, peer: SocketAddr, headers: &HeaderMap, fields: &Field
             let next = Redirect::to(Url::own(&fields.next).as_ref());
             ([(header::SET_COOKIE, cookie)], next).into_response()
         }
-        Err(refused) if refused.code() == Code::Unauthenticated => {
-            let problem = sentence(refused.message().trim_start_matches("authorization: "));
-            show(StatusCode::FORBIDDEN, &fields.next, &problem)
-        }
-        Err(refused) if refused.code() == Code::ResourceExhausted => {
-            let problem = sentence(refused.message());
-            show(StatusCode::TOO_MANY_REQUESTS, &fields.next, &problem)
-        }
-        Err(status) => {
-            tracing::debug!(%status, "key not checked");
-            let problem = "The API does not answer. Check that the ingest service runs, and that console.api_url is right.";
-            show(StatusCode::SERVICE_UNAVAILABLE, &fields.next, problem)
-        }
+        Err(status) => refuse(app, &fields.next, &status),
     }
+}
+
+/// The login page, with the reason why a login has failed.
+fn refuse(app: &App, next: &str, status: &Status) -> Response {
+    let code = match status.code() {
+        Code::Unauthenticated => StatusCode::FORBIDDEN,
+        Code::InvalidArgument => StatusCode::BAD_REQUEST,
+        Code::FailedPrecondition => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        // Only the API's own errors have details.
+        _ if !status.details().is_empty() => StatusCode::SERVICE_UNAVAILABLE,
+        _ => {
+            tracing::debug!(%status, "login not checked");
+            let problem = "The API does not answer. Check that the ingest service runs, and that console.api_url is right.";
+            return show(app, StatusCode::SERVICE_UNAVAILABLE, next, problem);
+        }
+    };
+    let problem =
+        status.message().trim_start_matches("authorization: ").trim_start_matches("user: ");
+    show(app, code, next, &sentence(problem))
 }
 
 async fn begin_session(
@@ -137,7 +187,11 @@ async fn end_session(app: &App, peer: SocketAddr, headers: &HeaderMap) -> Result
     identity.log_out(LogOutRequest { session }).await.map(drop)
 }
 
-fn show(status: StatusCode, next: &str, problem: &str) -> Response {
-    let page = Login { next, problem }.to_string();
+fn show(app: &App, status: StatusCode, next: &str, problem: &str) -> Response {
+    let LoginMethods { console_url, has_single_sign_on } = app.login_methods.last();
+    // The provider's answer comes to this host, so the attempt's cookie must be set there.
+    let sign_on = Url::new(&format!("{console_url}/login/sso")).with_some("next", next);
+    let sign_on_url = if has_single_sign_on { sign_on.as_ref().to_owned() } else { String::new() };
+    let page = Login { next, problem, has_links: !console_url.is_empty(), sign_on_url }.to_string();
     (status, axum::response::Html(page)).into_response()
 }

@@ -12,6 +12,7 @@ pub(crate) mod live;
 pub(crate) mod message;
 pub(crate) mod messages;
 pub(crate) mod overview;
+pub(crate) mod people;
 pub(crate) mod problems;
 pub(crate) mod queue;
 pub(crate) mod recipients;

@@ -9,9 +9,10 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{MethodFilter, MethodRouter, get, on, post};
 use tonic::{Code, Status};
 
+use crate::login::person;
 use crate::pages::{
     Answer, audit, campaigns, content, domains, keys, limits, live, message, messages, overview,
-    queue, recipients, reputation, settings, sources, statistics, tenants, webhooks,
+    people, queue, recipients, reputation, settings, sources, statistics, tenants, webhooks,
 };
 use crate::session::Cookie;
 use crate::visit::{App, Visit};
@@ -23,6 +24,10 @@ type Route = MethodRouter<Arc<App>>;
 pub(crate) fn router(app: Arc<App>) -> Router {
     Router::new()
         .route("/login",                        get(login::form).post(login::with_key))
+        .route("/login/link",                   post(person::ask_for_link))
+        .route("/login/link/{token}",           get(person::confirm_link).post(person::use_link))
+        .route("/login/sso",                    get(person::begin_single_sign_on))
+        .route("/login/sso/callback",           get(person::finish_single_sign_on))
         .route("/login/{token}",                get(login::with_link))
         .route("/logout",                       post(login::log_out))
         .route("/assets/{version}/{name}",      get(assets::serve))
@@ -50,6 +55,8 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/domains/{name}/remove",        form(domains::remove))
         .route("/keys",                         page(keys::list).merge(form(keys::create)))
         .route("/keys/{name}/revoke",           form(keys::revoke))
+        .route("/people",                       page(people::list).merge(form(people::set)))
+        .route("/people/remove",                form(people::remove))
         .route("/webhooks",                     page(webhooks::list).merge(form(webhooks::add)))
         .route("/webhooks/{name}",              page(webhooks::show))
         .route("/webhooks/{name}/test",         form(webhooks::test))

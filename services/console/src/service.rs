@@ -14,6 +14,7 @@ use tonic::transport::Endpoint;
 
 use crate::config::{Config, DEFAULT_LISTEN};
 use crate::in_progress::InProgress;
+use crate::login::Methods;
 use crate::routes::router;
 use crate::session::Sessions;
 use crate::visit::App;
@@ -64,6 +65,7 @@ impl Console {
             channel: api.connect_lazy(),
             login_channel: api.connect_lazy(),
             endpoint: api,
+            login_methods: Methods::default(),
             logins: InProgress::new(MAX_LOGINS),
             visits: InProgress::new(MAX_VISITS),
             sessions: Sessions::new(&config, Arc::clone(&deps.clock))?,

@@ -1,4 +1,5 @@
-//! The cookies of the console: the session, which is its id and an API key, encrypted, and the notice about the last change.
+//! The cookies of the console: the session, a single sign-on in progress, and the notice about the last change. All are
+//! encrypted. A session is its id and an API key, or no id and the token of a person.
 //!
 //! Keeps no list of sessions. A session ends with its lifetime, or when the API refuses its id or its key (ADR 69).
 
@@ -20,10 +21,14 @@ use crate::config::Config;
 /// A notice is for the page that the browser loads next.
 const NOTICE_LIFETIME: Duration = Duration::from_secs(30);
 
-/// One of the two cookies.
+/// The time that a person has at her identity provider.
+const ATTEMPT_LIFETIME: Duration = Duration::from_secs(15 * 60);
+
+/// One of the cookies.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Cookie {
     Session,
+    Attempt,
     Notice,
 }
 
@@ -31,6 +36,7 @@ impl Cookie {
     fn name(self) -> &'static str {
         match self {
             Self::Session => "postrider-session",
+            Self::Attempt => "postrider-attempt",
             Self::Notice => "postrider-notice",
         }
     }
@@ -39,6 +45,7 @@ impl Cookie {
     pub(crate) fn removal(self) -> HeaderValue {
         HeaderValue::from_static(match self {
             Self::Session => "postrider-session=; Path=/; Max-Age=0",
+            Self::Attempt => "postrider-attempt=; Path=/; Max-Age=0",
             Self::Notice => "postrider-notice=; Path=/; Max-Age=0",
         })
     }
@@ -77,6 +84,7 @@ impl Sessions {
     ) -> Result<HeaderValue, Status> {
         let seconds = match cookie {
             Cookie::Session => self.lifetime.as_secs(),
+            Cookie::Attempt => ATTEMPT_LIFETIME.as_secs(),
             Cookie::Notice => NOTICE_LIFETIME.as_secs(),
         };
         let (name, now) = (cookie.name(), self.clock.now().as_second());

@@ -22,6 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::client::Client;
 use crate::in_progress::InProgress;
+use crate::login::Methods;
 use crate::session::Sessions;
 use crate::view::Url;
 
@@ -37,6 +38,7 @@ pub(crate) struct App {
     /// For keys that were just typed in. Ingest slows down a connection with many refused calls, and a stranger must
     /// not be able to do that to the sessions.
     pub(crate) login_channel: Channel,
+    pub(crate) login_methods: Methods,
     pub(crate) logins: InProgress<IpAddr>,
     /// By tenant. Those of admin keys are not limited.
     pub(crate) visits: InProgress<String>,
@@ -58,7 +60,7 @@ pub(crate) struct Visit {
     pub(crate) browser: IpAddr,
     /// The tenant that the URL names, or else that of the key. An admin key gets the first tenant, if there is one.
     pub(crate) tenant: String,
-    /// For an admin key, the first tenants.
+    /// For an admin key, the first tenants. For a person who has several tenants, all of them.
     pub(crate) tenants: Vec<String>,
     /// The current problems that the key may see.
     pub(crate) problems: ListProblemsResponse,
@@ -81,11 +83,14 @@ impl Visit {
         let peer = request.extensions().get::<SocketAddr>().copied();
         let peer = peer.ok_or_else(|| Status::internal("the request has no connection"))?;
         let browser = client_behind(peer.ip(), request.headers(), &app.trusted_proxies);
-        let api = Client::new(&app.channel, &key, browser)?;
+        let Query(query) = Query::<Pairs>::try_from_uri(request.uri()).map_err(unreadable)?;
+        let named = query.iter().find(|(name, _)| name == "tenant").map(|(_, tenant)| tenant);
+        let api = Client::new(&app.channel, &key, browser)?.in_tenant(named.map(String::as_str));
         let asked = WhoAmIRequest { session: session_id.clone() };
         let caller = api.identity().who_am_i(asked).await?.into_inner();
         let tenants = match caller.is_admin {
             true => first_tenants(&api).await?,
+            false if caller.tenants.len() > 1 => caller.tenants.clone(),
             false => Vec::new(),
         };
         let problems = problems(&api, &caller).await;
@@ -94,7 +99,6 @@ impl Visit {
         let referer = referer.and_then(|referer| Uri::try_from(referer.as_bytes()).ok());
         let destination = request.headers().get("sec-fetch-dest");
         let fills_window = destination.is_some_and(|destination| destination == "document");
-        let Query(query) = Query::<Pairs>::try_from_uri(request.uri()).map_err(unreadable)?;
         let mut fields = Pairs::new();
         if let Ok(parameters) = request.extract_parts::<RawPathParams>().await {
             fields.extend(parameters.iter().map(|(name, value)| (name.into(), value.into())));
@@ -103,8 +107,7 @@ impl Visit {
             let Form(form): Form<Pairs> = request.extract().await.map_err(unreadable)?;
             fields.extend(form);
         }
-        let named = query.iter().find(|(name, _)| name == "tenant");
-        let tenant = named.map(|(_, tenant)| tenant).or(tenants.first());
+        let tenant = named.or(tenants.first());
         Ok(Self {
             tenant: tenant.unwrap_or(&caller.tenant).clone(),
             now: app.clock.now(),
@@ -158,9 +161,9 @@ impl Visit {
         values.map(|value| value.parse().unwrap_or(-1)).collect()
     }
 
-    /// The URL of a page. That of an admin key names the tenant, so that two tabs can show two tenants.
+    /// The URL of a page. It names the tenant if there is a choice, so that two tabs can show two tenants.
     pub(crate) fn url(&self, path: &str) -> Url {
-        match self.caller.is_admin {
+        match self.caller.is_admin || !self.tenants.is_empty() {
             true => Url::new(path).with_some("tenant", &self.tenant),
             false => Url::new(path),
         }

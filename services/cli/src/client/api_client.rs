@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::{
-    ApiKey, ListDomainsRequest, ListKeysRequest, ListTenantsRequest, ListWebhooksRequest,
-    SendingDomain, Tenant, Webhook,
+    ApiKey, ListDomainsRequest, ListKeysRequest, ListTenantsRequest, ListUsersRequest,
+    ListWebhooksRequest, SendingDomain, Tenant, User, Webhook,
 };
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
@@ -93,6 +93,16 @@ impl ApiClient {
             let request = ListKeysRequest { tenant: tenant.to_owned(), page_token, page_size: 0 };
             let page = self.admin().list_keys(request).await?.into_inner();
             Ok((page.keys, page.next_page_token))
+        })
+        .await
+    }
+
+    /// All roles of people in a tenant. An empty name stands for all tenants.
+    pub(crate) async fn all_users(&self, tenant: &str) -> Result<Vec<User>, Status> {
+        all_pages(async |page_token| {
+            let request = ListUsersRequest { tenant: tenant.to_owned(), page_token, page_size: 0 };
+            let page = self.users().list_users(request).await?.into_inner();
+            Ok((page.users, page.next_page_token))
         })
         .await
     }

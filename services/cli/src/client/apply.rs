@@ -10,6 +10,7 @@ mod sources;
 mod step;
 mod tenants;
 mod tls;
+mod users;
 mod warm_ups;
 mod webhook;
 
@@ -31,7 +32,7 @@ use crate::print::{print, print_stderr, refused};
 #[derive(Debug, Args)]
 pub struct ApplyArgs {
     /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys`, `quotas`, `tracking` and `webhooks`. It can also have
-    /// [[limits]], [[guard]], [[sources]], [[warm_ups]], [[pools]], [[pool_rules]] and [[tls_exemptions]].
+    /// [[users]], [[limits]], [[guard]], [[sources]], [[warm_ups]], [[pools]], [[pool_rules]] and [[tls_exemptions]].
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,
 
@@ -39,7 +40,7 @@ pub struct ApplyArgs {
     #[arg(long)]
     dry_run: bool,
 
-    /// Also remove tenants, domains, API keys and webhooks that are not in the file. Those in the configuration stay. Limits,
+    /// Also remove tenants, domains, API keys and webhooks that are not in the file. Those in the configuration stay. People, limits,
     /// guard policies, sources, pools and TLS exemptions are removed only if the file has their key.
     #[arg(long)]
     prune: bool,
@@ -81,16 +82,18 @@ async fn apply(file: &File, client: &ApiClient, args: &ApplyArgs) -> anyhow::Res
 /// The steps from the installation as it is to `file`, in the order in which they must run.
 async fn difference(file: &File, client: &ApiClient) -> Result<Vec<Step>, Status> {
     let relays = file.sources.relays();
-    let (known, sources, limits, tls, guard) = tokio::try_join!(
+    let (known, sources, limits, tls, guard, users) = tokio::try_join!(
         Known::ask(client, &file.tenants),
         file.sources.difference(client),
         file.limits.difference(client, &relays),
         file.tls.difference(client),
-        file.guard.difference(client)
+        file.guard.difference(client),
+        file.users.difference(client)
     )?;
     let tenants =
         if file.is_about_tenants() { known.difference(&file.tenants) } else { Vec::new() };
-    let mut steps = Vec::from_iter([sources, limits, tenants, tls, guard].into_iter().flatten());
+    let mut steps =
+        Vec::from_iter([sources, limits, tenants, tls, guard, users].into_iter().flatten());
     steps.sort_by_key(|step| step.call.turn());
     Ok(steps)
 }

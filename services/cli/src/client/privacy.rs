@@ -1,5 +1,6 @@
-//! The commands about personal data and accountability: `erase`, `audit` and `whoami`.
+//! The commands about personal data and accountability: `user`, `erase`, `audit` and `whoami`.
 
 pub(crate) mod audit;
 pub(crate) mod erase;
+pub(crate) mod user;
 pub(crate) mod whoami;

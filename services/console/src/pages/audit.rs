@@ -26,7 +26,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
             let listed = listed.into_inner();
             removed_until = listed.removed_until;
             let columns =
-                [Main("Call"), Label("Result"), Text("Key"), Prose("Request"), Aside("Time")];
+                [Main("Call"), Label("Result"), Text("Who"), Prose("Request"), Aside("Time")];
             Table::new(&columns, listed.entries.into_iter().map(|event| row(&visit, event)))
                 .next_page(next_page(&visit, &listed.next_page_token))
                 .or(empty(Icon::LIST, "No entries", "They appear a few seconds after their calls."))
@@ -60,7 +60,7 @@ fn row(visit: &Visit, event: Event) -> Vec<Html> {
     let address =
         if entry.forwarded_for.is_empty() { &entry.client_address } else { &entry.forwarded_for };
     let key = link(visit.here_with("key", &entry.key_name), &entry.key_name);
-    let role = if entry.is_admin { "admin key, " } else { "" };
+    let role = if entry.is_admin { "operator, " } else { "" };
     parts![
         stack(link(visit.here_with("call", &entry.method), &entry.method), &entry.tenant),
         badge(tone, &words(&entry.result, "")),

@@ -34,12 +34,9 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     let columns = [Main("Name"), Prose("Scopes"), Text("Last used"), Text("Expires"), Actions];
     let table = Table::new(&columns, listed.keys.iter().map(|key| row(&visit, key)))
         .next_page(next_page(&visit, &listed.next_page_token));
-    let none = empty(
-        Icon::KEY,
-        "No API keys yet",
-        "Create one for each application, and for each person who logs in here.",
-    );
-    let page = Page::new("API keys").lead("A key is the bearer token of the API, the password of SMTP, and the login of this console.");
+    let none = empty(Icon::KEY, "No API keys yet", "Create one for each application.");
+    let page = Page::new("API keys")
+        .lead("A key is the bearer token of the API, and the password of SMTP.");
     Ok(page.actions(create_dialog(&visit)).with(Card::new("").with(table.or(none))).into())
 }
 

@@ -60,6 +60,7 @@ calls! {
     8 SetTrackingHost(SetTrackingHostRequest) => tracking.set_tracking_host,
     9 SetTlsExemption(SetTlsExemptionRequest) => tls.set_tls_exemption,
     10 SetGuardPolicy(SetGuardPolicyRequest) => reputation.set_guard_policy,
+    10 SetUser(SetUserRequest) => users.set_user,
     // Removals come last, so that every name exists while it is used.
     11 RemoveLimits(RemoveLimitsRequest) => limits.remove_limits,
     12 StopWarmUp(StopWarmUpRequest) => warm_ups.stop_warm_up,
@@ -67,6 +68,7 @@ calls! {
     14 RemoveSource(RemoveSourceRequest) => sources.remove_source,
     15 RemoveWebhook(RemoveWebhookRequest) => webhooks.remove,
     16 RevokeKey(RevokeKeyRequest) => admin.revoke_key,
+    16 RemoveUser(RemoveUserRequest) => users.remove_user,
     17 RemoveDomain(RemoveDomainRequest) => admin.remove_domain,
     18 RemoveTenant(RemoveTenantRequest) => admin.remove_tenant,
     19 RemoveTlsExemption(RemoveTlsExemptionRequest) => tls.remove_tls_exemption,

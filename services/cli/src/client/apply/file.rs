@@ -14,6 +14,7 @@ use super::limits::{RawLimits, WantedLimits};
 use super::settings::WantedSettings;
 use super::sources::{RawPool, RawRule, RawSource, WantedSources};
 use super::tls::{RawExemption, WantedExemptions};
+use super::users::{RawUser, WantedUsers};
 use super::warm_ups::RawWarmUp;
 use super::webhook::{self, WantedWebhooks};
 use crate::client::args::time::parse_time;
@@ -23,6 +24,7 @@ use crate::client::args::time::parse_time;
 struct RawFile {
     #[serde(default)]
     tenants: Vec<RawTenant>,
+    users: Option<Vec<RawUser>>,
     limits: Option<Vec<RawLimits>>,
     guard: Option<Vec<RawPolicy>>,
     tls_exemptions: Option<Vec<RawExemption>>,
@@ -74,6 +76,7 @@ pub(super) struct File {
     pub(super) limits: WantedLimits,
     pub(super) tls: WantedExemptions,
     pub(super) guard: WantedGuard,
+    pub(super) users: WantedUsers,
 }
 
 impl File {
@@ -84,6 +87,7 @@ impl File {
                 && self.limits.is_empty()
                 && self.tls.is_empty()
                 && self.guard.is_empty()
+                && self.users.is_empty()
     }
 }
 
@@ -121,6 +125,7 @@ pub(super) fn parse(text: &str, directory: &Path) -> anyhow::Result<File> {
         limits: WantedLimits::check(raw.limits)?,
         tls: WantedExemptions::check(raw.tls_exemptions)?,
         guard: WantedGuard::check(raw.guard)?,
+        users: WantedUsers::check(raw.users)?,
     })
 }
 

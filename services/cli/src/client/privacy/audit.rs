@@ -18,7 +18,7 @@ pub struct AuditArgs {
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// Only calls with the key of this name.
+    /// Only calls with the key of this name, or by the person with this address.
     #[arg(long, value_name = "NAME", default_value = "")]
     key_name: String,
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use api::json::short;
-use api::v1::{Caller, WhoAmIRequest};
+use api::v1::{Caller, Role, WhoAmIRequest};
 use clap::Args;
 
 use crate::client::{ApiClient, CommonArgs};
@@ -25,6 +25,16 @@ pub(crate) async fn run(args: &WhoamiArgs) -> anyhow::Result<ExitCode> {
 
 fn to_text(caller: &Caller) -> String {
     let (name, tenant) = (&caller.key_name, &caller.tenant);
+    match caller.role() {
+        Role::Unspecified => {}
+        Role::Operator => return format!("{name}; role operator"),
+        role => {
+            return format!(
+                "{name} of tenant {tenant}; role {}",
+                short(role.as_str_name(), "ROLE_")
+            );
+        }
+    }
     if caller.is_admin {
         return format!("admin key {name}");
     }

@@ -1,0 +1,148 @@
+//! `postrider user`: manages the people who log in to the console.
+
+use std::process::ExitCode;
+
+use api::json::short;
+use api::v1::{CreateLoginLinkRequest, LoginLink, RemoveUserRequest, Role, SetUserRequest, User};
+use clap::{Args, Subcommand, ValueEnum};
+use serde::Deserialize;
+
+use crate::client::{ApiClient, CommonArgs};
+use crate::print::{Cell, Column, Table, local_time, print, print_stderr};
+
+/// Flags of `user`.
+#[derive(Debug, Args)]
+pub struct UserArgs {
+    #[command(subcommand)]
+    command: UserCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum UserCommand {
+    /// Give a person a role in a tenant, or change it. No mail is sent.
+    Add {
+        /// The person's mail address.
+        address: String,
+
+        /// What the person may do.
+        #[arg(long, value_enum)]
+        role: RoleArg,
+
+        /// The tenant. Needed only with the admin key, and not for an operator.
+        #[arg(long, default_value = "")]
+        tenant: String,
+
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+    /// List people, with their roles and their last login.
+    List {
+        /// Only the people of this tenant.
+        #[arg(long, default_value = "")]
+        tenant: String,
+
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+    /// Print a link that logs a person in once, within 15 minutes. Needs the admin key.
+    Link {
+        /// The person's mail address.
+        address: String,
+
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+    /// Remove a person. Her sessions lose their access within 5 seconds.
+    Remove {
+        /// The person's mail address.
+        address: String,
+
+        /// Only from this tenant. Default: from all tenants that your key has access to.
+        #[arg(long, default_value = "")]
+        tenant: String,
+
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+}
+
+/// A role, as a flag or the file of `apply` names it.
+#[derive(Debug, Clone, Copy, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RoleArg {
+    /// Sees messages, statistics and settings.
+    Viewer,
+    /// Also reads content, lifts suppressions, and cancels or repeats a message.
+    Support,
+    /// May do everything in the tenant, and grants roles in it.
+    Owner,
+    /// May do all that an admin key may, in all tenants.
+    Operator,
+}
+
+impl From<RoleArg> for Role {
+    fn from(role: RoleArg) -> Self {
+        match role {
+            RoleArg::Viewer => Self::Viewer,
+            RoleArg::Support => Self::Support,
+            RoleArg::Owner => Self::Owner,
+            RoleArg::Operator => Self::Operator,
+        }
+    }
+}
+
+/// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
+pub(crate) async fn run(args: &UserArgs) -> anyhow::Result<ExitCode> {
+    match &args.command {
+        UserCommand::Add { address, role, tenant, common } => {
+            let role = i32::from(Role::from(*role));
+            let request = SetUserRequest { tenant: tenant.clone(), user: address.clone(), role };
+            let call = async |client: &ApiClient| client.users().set_user(request).await;
+            common.ask(call, show_added).await
+        }
+        UserCommand::List { tenant, common } => {
+            let call = async |client: &ApiClient| client.all_users(tenant).await;
+            common.run(call, |users, output| output.list(&users, table)).await
+        }
+        UserCommand::Link { address, common } => {
+            let request = CreateLoginLinkRequest { user: address.clone() };
+            let call = async |client: &ApiClient| client.users().create_login_link(request).await;
+            common.ask(call, show_link).await
+        }
+        UserCommand::Remove { address, tenant, common } => {
+            let request = RemoveUserRequest { tenant: tenant.clone(), user: address.clone() };
+            let call = async |client: &ApiClient| client.users().remove_user(request).await;
+            common.run(call, |_, output| output.removed(address)).await
+        }
+    }
+}
+
+/// The name of a role, as people write it.
+pub(crate) fn role_name(role: Role) -> String {
+    short(role.as_str_name(), "ROLE_")
+}
+
+fn show_added(user: &User) -> anyhow::Result<()> {
+    match user.role() {
+        Role::Operator => print(format!("{} is an operator", user.user)),
+        role => print(format!("{} has the role {} in {}", user.user, role_name(role), user.tenant)),
+    }
+}
+
+fn show_link(link: &LoginLink) -> anyhow::Result<()> {
+    let until = local_time(link.expires_at.as_ref(), "");
+    print_stderr(format!("This link works once, until {until}. Keep it as secret as a key."));
+    if link.url.starts_with('/') {
+        print_stderr("Put the console's address in front of it, or set login.console_url.");
+    }
+    print(link.url.clone())
+}
+
+fn table(users: &[User]) -> Table {
+    let mut table = Table::new(["TENANT", "ADDRESS", "ROLE", "LAST LOGIN"].map(Column::Text));
+    for user in users {
+        let last_login = local_time(user.last_login_at.as_ref(), "never");
+        table.row([&user.tenant, &user.user, &role_name(user.role()), &last_login].map(Cell::new));
+    }
+    table
+}

@@ -1,0 +1,178 @@
+//! Logs a person in, by a link or by single sign-on. The API checks every proof (ADR 84).
+//!
+//! Invariant: no GET uses up a link, because mail scanners open links.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use api::v1::{
+    BeginSingleSignOnRequest, FinishSingleSignOnRequest, SendLoginLinkRequest, SingleSignOn,
+    UseLoginLinkRequest, WhoAmIRequest,
+};
+use askama::Template;
+use axum::extract::{Extension, Form, Path, Query, State};
+use axum::http::{HeaderMap, HeaderValue, header};
+use axum::response::{Html, IntoResponse as _, Redirect, Response};
+use runtime::client_behind;
+use serde::Deserialize;
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::refuse;
+use crate::client::Client;
+use crate::in_progress::Permit;
+use crate::session::Cookie;
+use crate::view::Url;
+use crate::visit::App;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Fields {
+    user: String,
+    /// The page that the browser has asked for.
+    next: String,
+    /// The answer of an identity provider.
+    state: String,
+    code: String,
+}
+
+#[derive(Template)]
+#[template(path = "login_link.html")]
+struct LinkPage<'a> {
+    /// The address that has asked for a link. Empty: the browser has opened one.
+    user: &'a str,
+}
+
+/// A browser without a session.
+struct Stranger<'a> {
+    app: &'a App,
+    /// Its own connection. Ingest allows few calls without a key on each, and one stranger must not use up another's.
+    channel: Channel,
+    browser: IpAddr,
+    _permit: Permit<'a, IpAddr>,
+}
+
+pub(crate) async fn ask_for_link(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<SocketAddr>,
+    headers: HeaderMap,
+    Form(fields): Form<Fields>,
+) -> Response {
+    let asked: Result<(), Status> = async {
+        let stranger = Stranger::admit(&app, peer, &headers)?;
+        let request = SendLoginLinkRequest { user: fields.user.clone() };
+        let mut login = stranger.client("")?.login();
+        login.send_login_link(request).await.map(drop)
+    }
+    .await;
+    match asked {
+        Ok(()) => Html(LinkPage { user: &fields.user }.to_string()).into_response(),
+        Err(status) => refuse(&app, "", &status),
+    }
+}
+
+pub(crate) async fn confirm_link(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<SocketAddr>,
+) -> Response {
+    // If the link is refused, the next page offers the other ways.
+    app.login_methods.refresh(&app, peer).await;
+    Html(LinkPage { user: "" }.to_string()).into_response()
+}
+
+pub(crate) async fn use_link(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<SocketAddr>,
+    Path(token): Path<String>,
+    headers: HeaderMap,
+) -> Response {
+    let entered: Result<Response, Status> = async {
+        let stranger = Stranger::admit(&app, peer, &headers)?;
+        let mut login = stranger.client("")?.login();
+        let session = login.use_login_link(UseLoginLinkRequest { token }).await?.into_inner();
+        stranger.enter(&session.token, &headers, "/").await
+    }
+    .await;
+    entered.unwrap_or_else(|status| refuse(&app, "", &status))
+}
+
+pub(crate) async fn begin_single_sign_on(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<SocketAddr>,
+    Query(fields): Query<Fields>,
+    headers: HeaderMap,
+) -> Response {
+    let begun: Result<Response, Status> = async {
+        let stranger = Stranger::admit(&app, peer, &headers)?;
+        let mut login = stranger.client("")?.login();
+        let begun = login.begin_single_sign_on(BeginSingleSignOnRequest {}).await?;
+        let SingleSignOn { url, attempt } = begun.into_inner();
+        let text = format!("{attempt} {}", Url::own(&fields.next).as_ref());
+        let origin = own_origin(&app, peer).await?;
+        let cookie = app.sessions.write(Cookie::Attempt, &text, &origin)?;
+        Ok(([(header::SET_COOKIE, cookie)], Redirect::to(&url)).into_response())
+    }
+    .await;
+    begun.unwrap_or_else(|status| refuse(&app, &fields.next, &status))
+}
+
+pub(crate) async fn finish_single_sign_on(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<SocketAddr>,
+    Query(fields): Query<Fields>,
+    headers: HeaderMap,
+) -> Response {
+    let text = app.sessions.read(Cookie::Attempt, &headers).unwrap_or_default();
+    let (attempt, next) = text.split_once(' ').unwrap_or_default();
+    let request = FinishSingleSignOnRequest {
+        attempt: attempt.to_owned(),
+        state: fields.state,
+        code: fields.code,
+    };
+    let entered: Result<Response, Status> = async {
+        let stranger = Stranger::admit(&app, peer, &headers)?;
+        let origin = own_origin(&app, peer).await?;
+        let mut login = stranger.client("")?.login();
+        let session = login.finish_single_sign_on(request).await?.into_inner();
+        let mut answer = stranger.enter(&session.token, &origin, next).await?;
+        answer.headers_mut().append(header::SET_COOKIE, Cookie::Attempt.removal());
+        Ok(answer)
+    }
+    .await;
+    entered.unwrap_or_else(|status| refuse(&app, next, &status))
+}
+
+impl<'a> Stranger<'a> {
+    fn admit(app: &'a App, peer: SocketAddr, headers: &HeaderMap) -> Result<Self, Status> {
+        let browser = client_behind(peer.ip(), headers, &app.trusted_proxies);
+        let _permit = app.logins.admit(model::client_network(browser))?;
+        Ok(Self { app, channel: app.endpoint.connect_lazy(), browser, _permit })
+    }
+
+    fn client(&self, token: &str) -> Result<Client, Status> {
+        Client::new(&self.channel, token, self.browser)
+    }
+
+    /// Puts the session into the cookie, and leads to `next`.
+    async fn enter(
+        &self,
+        token: &str,
+        request: &HeaderMap,
+        next: &str,
+    ) -> Result<Response, Status> {
+        // An operator outside the admin networks learns here why she cannot enter.
+        let mut identity = self.client(token)?.identity();
+        identity.who_am_i(WhoAmIRequest::default()).await?;
+        let cookie = self.app.sessions.write(Cookie::Session, &format!(" {token}"), request)?;
+        Ok(([(header::SET_COOKIE, cookie)], Redirect::to(Url::own(next).as_ref())).into_response())
+    }
+}
+
+/// The field Origin, which a GET lacks. It decides whether a cookie is only for TLS.
+async fn own_origin(app: &App, peer: SocketAddr) -> Result<HeaderMap, Status> {
+    app.login_methods.refresh(app, peer).await;
+    let url = Some(app.login_methods.last().console_url).filter(|url| !url.is_empty());
+    let origin = url.and_then(|url| HeaderValue::try_from(url).ok());
+    let origin = origin.ok_or_else(|| Status::unavailable("the console's URL is not known"))?;
+    Ok(HeaderMap::from_iter([(header::ORIGIN, origin)]))
+}
