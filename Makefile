@@ -223,6 +223,11 @@ interop/tracking: tools build ## Follow the tracked links of 210 odd mails in Ch
 	@deploy/tools.sh dkimpy
 	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/scripts/tracking.py
 
+interop/oidc: tools build ## Log in through npm's oidc-provider and by a mailed link, also with forged answers (needs Node)
+	@deploy/tools.sh browser
+	@deploy/tools.sh oidc
+	@tests/scripts/oidc.sh
+
 # EXAMPLES changes the number of generated requests, which is 25 for each route.
 interop/openapi: tools build ## Validate the OpenAPI document, and fuzz the HTTP API with it
 	@deploy/tools.sh schemathesis
@@ -244,6 +249,7 @@ interop/corpus: ## Measure the parsers on the real bounces and DMARC reports in 
 browser-test: tools build ## Use the console in Chromium, also with hostile mail, and check its accessibility
 	@deploy/tools.sh browser
 	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/console.py
+	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/people.py
 
 sdk: tools build ## Install the SDKs, and send through a proxy that drops answers (needs Node, Go)
 	sdk/generate.py --check

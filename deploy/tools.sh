@@ -19,6 +19,7 @@
 #   machines       systemd-nspawn, and two Debian systems in .tools/machines, for `make interop WHAT=server`
 #   nats-server    only that, for the package
 #   observe        Prometheus
+#   oidc           oidc-provider, for `make interop WHAT=oidc`
 #   podman         podman, for `make interop WHAT=compose`
 #   rbldnsd        a server for DNS blocklists, for the tests
 #   schemathesis   schemathesis and openapi-spec-validator
@@ -165,6 +166,11 @@ webhooks() {
     [ -d "$libraries/node_modules/standardwebhooks" ] || npm install --silent --prefix "$libraries" standardwebhooks@1
 }
 
+oidc() {
+    has npm || fail "install Node: it is needed to run a provider of OpenID Connect"
+    [ -d .tools/oidc/node_modules/oidc-provider ] || npm install --silent --prefix .tools/oidc oidc-provider@8
+}
+
 fuzz() {
     rustup run nightly rustc --version >/dev/null || fail "install a nightly compiler: rustup toolchain add nightly"
     has cargo-fuzz || [ -x "$tools/cargo-fuzz" ] || cargo install --quiet --locked --debug --root .tools cargo-fuzz
@@ -245,7 +251,7 @@ bench)
     [ -x /usr/sbin/smtp-source ] || from_debian postfix
     [ -x /usr/sbin/opendkim ] || from_debian opendkim
     ;;
-browser | clients | cluster | collector | fuzz | ghost | machines | nats-server | podman | vendors | webhooks) "$1" ;;
+browser | clients | cluster | collector | fuzz | ghost | machines | nats-server | oidc | podman | vendors | webhooks) "$1" ;;
 dkimpy) python_environment dkimpy dkimpy==1.1.8 ;;
 dnssec)
     [ -x /usr/sbin/unbound ] || from_debian unbound

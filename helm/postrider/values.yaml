@@ -124,7 +124,7 @@ console:
   enabled: false
   replicas: 1
   sessionSecret: ""      # an existing Secret whose key `secret` has 32 random bytes in base64. Without it, a new pod logs everybody out
-  hostname: ""           # publishes it under this name, in one of the two ways below. Empty: only in the cluster
+  hostname: ""           # publishes it under this name, in one of the two ways below. Links to log in use it, with https. Empty: only in the cluster
   parentRefs: []         # an HTTPRoute for these Gateways: - { name: internal, namespace: gateways }
   ingress:
     enabled: false

@@ -55,7 +55,7 @@ def launch(playwright):
 
 def pages(message, recipient, campaign, domain, webhook):
     """The name and the path of every page."""
-    lists = "messages live campaigns statistics domains suppressions keys webhooks settings queue reputation limits sources tenants audit"
+    lists = "messages live campaigns statistics domains suppressions keys people webhooks settings queue reputation limits sources tenants audit"
     return {
         "overview": "/",
         **{name: f"/{name}" for name in lists.split()},

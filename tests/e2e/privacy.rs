@@ -1,8 +1,9 @@
-//! Erasure and the audit trail.
+//! People, erasure and the audit trail.
 
 mod changes_and_exports_are_audited;
 mod erased_data_stays_erased;
 mod erasing_escapes_no_guard;
+mod people_get_only_their_roles;
 
 use serde_json::Value;
 use tests::{Cluster, Http, PATIENCE, eventually};

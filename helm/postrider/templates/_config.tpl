@@ -10,6 +10,9 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 {{- $_ := set $config "feedback" (dict "listen" "0.0.0.0:2525" "unsubscribe_listen" "0.0.0.0:2580") -}}
 {{- $_ := set $config.feedback "worker_sources" (include "postrider.config.workerSources" . | fromJsonArray) -}}
 {{- end -}}
+{{- if and (.Values.console).enabled (.Values.console).hostname -}}
+{{- $_ := set $config "login" (dict "console_url" (printf "https://%s" .Values.console.hostname)) -}}
+{{- end -}}
 {{- if .Values.nats.enabled -}}
 {{- $_ := set $config "nats" (include "postrider.config.nats" . | fromJson) -}}
 {{- end -}}

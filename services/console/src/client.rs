@@ -42,7 +42,7 @@ impl Client {
     pub(crate) fn new(channel: &Channel, key: &str, browser: IpAddr) -> Result<Self, Status> {
         let refuse = |_| Status::unauthenticated("an API key has no control characters");
         let mut authorization: MetadataValue<Ascii> =
-            format!("Bearer {key}").parse().map_err(refuse)?;
+            format!("Bearer {key}").trim_end().parse().map_err(refuse)?;
         authorization.set_sensitive(true);
         Ok(Self {
             channel: channel.clone(),

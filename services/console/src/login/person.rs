@@ -41,6 +41,8 @@ pub(crate) struct Fields {
 struct LinkPage<'a> {
     /// The address that has asked for a link. Empty: the browser has opened one.
     user: &'a str,
+    /// The path of the link that was opened.
+    link: &'a str,
 }
 
 /// A browser without a session.
@@ -66,7 +68,7 @@ pub(crate) async fn ask_for_link(
     }
     .await;
     match asked {
-        Ok(()) => Html(LinkPage { user: &fields.user }.to_string()).into_response(),
+        Ok(()) => Html(LinkPage { user: &fields.user, link: "" }.to_string()).into_response(),
         Err(status) => refuse(&app, "", &status),
     }
 }
@@ -74,10 +76,12 @@ pub(crate) async fn ask_for_link(
 pub(crate) async fn confirm_link(
     State(app): State<Arc<App>>,
     Extension(peer): Extension<SocketAddr>,
+    Path(token): Path<String>,
 ) -> Response {
     // If the link is refused, the next page offers the other ways.
     app.login_methods.refresh(&app, peer).await;
-    Html(LinkPage { user: "" }.to_string()).into_response()
+    let link = Url::new("/login/link").segment(&token);
+    Html(LinkPage { user: "", link: link.as_ref() }.to_string()).into_response()
 }
 
 pub(crate) async fn use_link(

@@ -135,7 +135,7 @@ fn show_link(link: &LoginLink) -> anyhow::Result<()> {
     if link.url.starts_with('/') {
         print_stderr("Put the console's address in front of it, or set login.console_url.");
     }
-    print(link.url.clone())
+    print(&link.url)
 }
 
 fn table(users: &[User]) -> Table {
