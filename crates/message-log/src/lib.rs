@@ -8,7 +8,6 @@
 
 mod audit;
 mod backup;
-mod campaign;
 mod content;
 mod coverage;
 mod database;
@@ -28,7 +27,6 @@ mod write;
 
 pub use audit::{AuditPage, AuditRecord, AuditSearch};
 pub use backup::{Dump, Restore, Rows};
-pub use campaign::{Activity, ActivityHour, CampaignStart};
 pub use content::Content;
 pub use coverage::{Coverage, Gap};
 pub use database::{Database, MessageLog, Settings};
@@ -39,5 +37,6 @@ pub use mail::Mail;
 pub use outcome::{Outcome, State};
 pub use search::events::{EventPage, EventSearch, ListedEvent};
 pub use search::{Found, Place, Recipient, Search, Status};
+pub use statistics::campaign::{Activity, ActivityHour, CampaignStart};
 pub use statistics::{Counts, Dimension, Group, Interval, Statistics, Table};
 pub use write::{Position, Refusal, Removed, Size, Writer};

@@ -1,5 +1,6 @@
 //! Adds up the counts.
 
+pub(crate) mod campaign;
 mod days;
 
 use std::collections::BTreeMap;
@@ -10,7 +11,6 @@ use model::{Provider, Tenant};
 use tokio_postgres::{IsolationLevel, Row, Transaction};
 
 use self::days::{Days, same_date_in_utc};
-use crate::campaign;
 use crate::filter::Conditions;
 use crate::mail::Columns;
 use crate::text::{DAY, HOUR, start_of, storable};

@@ -136,7 +136,8 @@ fn a_report_about_another_recipient_counts_against_no_address() {
     ] {
         let other = bounce("bob@b.example", "failed", status, said);
         let judged = judged(&return_path(), &other);
-        let expected = format!("bounced dead=false {class} None {said}");
+        let forwarded = if class == "None" { super::FORWARDED } else { "" };
+        let expected = format!("bounced dead=false {class} None {said}{forwarded}");
         assert_eq!(judged, expected);
     }
 }

@@ -112,7 +112,7 @@ impl Activity {
 }
 
 /// The first message of each campaign, which belongs to the tenant at the same place. `None`: the log has none.
-pub(crate) async fn starts(
+pub(super) async fn starts(
     snapshot: &Transaction<'_>,
     tenants: Vec<String>,
     campaigns: Vec<String>,
