@@ -3,8 +3,8 @@
 //! Owns all SQL, and migrates the schema itself. One process at a time is the [`Writer`]. Any number of processes
 //! [search](MessageLog::search) and read [statistics](MessageLog::statistics). It does not look into events' payloads.
 //!
-//! Invariants: the counts are the sum over the rows, so an event that is written again changes nothing. Every query for
-//! mail names its tenant. No input stops a writer. The tables stay within a limit in bytes (ADR 67).
+//! Invariants: the counts are the sum over the rows, so an event that is written again changes nothing. Only the
+//! administrator's queries name no tenant. No input stops a writer. The tables stay within a limit in bytes (ADR 67).
 
 mod audit;
 mod backup;
@@ -37,5 +37,6 @@ pub use mail::Mail;
 pub use outcome::{Outcome, State};
 pub use search::events::{EventPage, EventSearch, ListedEvent};
 pub use search::{Found, Place, Recipient, Search, Status};
+pub use statistics::campaign::{Activity, ActivityHour, CampaignStart};
 pub use statistics::{Counts, Dimension, Group, Interval, Statistics, Table};
 pub use write::{Position, Refusal, Removed, Size, Writer};

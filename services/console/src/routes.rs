@@ -9,9 +9,10 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{MethodFilter, MethodRouter, get, on, post};
 use tonic::{Code, Status};
 
+use crate::login::person;
 use crate::pages::{
     Answer, audit, campaigns, content, domains, keys, limits, live, message, messages, overview,
-    queue, recipients, reputation, settings, sources, statistics, tenants, webhooks,
+    people, queue, recipients, reputation, settings, sources, statistics, tenants, webhooks,
 };
 use crate::session::Cookie;
 use crate::visit::{App, Visit};
@@ -23,6 +24,10 @@ type Route = MethodRouter<Arc<App>>;
 pub(crate) fn router(app: Arc<App>) -> Router {
     Router::new()
         .route("/login",                        get(login::form).post(login::with_key))
+        .route("/login/link",                   post(person::ask_for_link))
+        .route("/login/link/{token}",           get(person::confirm_link).post(person::use_link))
+        .route("/login/sso",                    get(person::begin_single_sign_on))
+        .route("/login/sso/callback",           get(person::finish_single_sign_on))
         .route("/login/{token}",                get(login::with_link))
         .route("/logout",                       post(login::log_out))
         .route("/assets/{version}/{name}",      get(assets::serve))
@@ -31,7 +36,11 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/messages/{id}",                page(message::show))
         .route("/messages/{id}/html",           page(content::html))
         .route("/messages/{id}/download",       page(content::download))
-        .route("/messages/{id}/cancel",         form(message::cancel))
+        .route("/messages/{id}/cancel",         form(message::actions::cancel))
+        .route("/messages/{id}/retry",          form(message::actions::retry))
+        .route("/messages/{id}/resend",         form(message::actions::resend))
+        .route("/export/messages",              page(messages::export::csv))
+        .route("/export/suppressions",          page(recipients::file::export))
         .route("/live",                         page(live::show))
         .route("/live/events",                  page(live::events))
         .route("/campaigns",                    page(campaigns::list))
@@ -42,6 +51,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/recipient/tracking",           form(recipients::set_opt_out))
         .route("/recipient/erase",              form(recipients::erase))
         .route("/suppressions",                 page(recipients::list).merge(form(recipients::suppress)))
+        .route("/suppressions/import",          form(recipients::file::import))
         .route("/domains",                      page(domains::list).merge(form(domains::add)))
         .route("/domains/{name}",               page(domains::show))
         .route("/domains/{name}/verify",        form(domains::verify))
@@ -50,6 +60,8 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/domains/{name}/remove",        form(domains::remove))
         .route("/keys",                         page(keys::list).merge(form(keys::create)))
         .route("/keys/{name}/revoke",           form(keys::revoke))
+        .route("/people",                       page(people::list).merge(form(people::set)))
+        .route("/people/remove",                form(people::remove))
         .route("/webhooks",                     page(webhooks::list).merge(form(webhooks::add)))
         .route("/webhooks/{name}",              page(webhooks::show))
         .route("/webhooks/{name}/test",         form(webhooks::test))
@@ -61,6 +73,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/settings/tracking",            form(settings::set_tracking))
         .route("/settings/content",             form(settings::set_content))
         .route("/queue",                        page(queue::show))
+        .route("/queue/suspended",              page(queue::paused::show))
         .route("/queue/suspend",                form(queue::suspend))
         .route("/queue/resume",                 form(queue::resume))
         .route("/queue/retry",                  form(queue::retry))

@@ -11,6 +11,7 @@ use access::Access;
 use access::keys::{AwsKeys, Keys};
 use access::memory::Memory;
 use access::own_mail::{Letters, OwnMail};
+use access::people::People;
 use anyhow::Context as _;
 use axum::Router;
 use model::Clock;
@@ -114,10 +115,11 @@ impl Ingest {
     /// Loads the keys and the other state that all calls share. `tasks` keep it up to date.
     pub async fn access(&self, tasks: &Tasks) -> Access {
         let Self { config, deps, .. } = self;
-        let directory = deps.records.follow().await;
+        let directory = deps.records.follow::<model::DirectoryRecord>().await;
         let (history, clock) = (deps.history.clone(), Arc::clone(&deps.clock));
         let aws = deps.aws_keys.clone();
-        let keys = Arc::new(Keys::new(config.keys(), aws, directory.clone(), history, clock));
+        let people = People { records: deps.records.follow().await, directory: directory.clone() };
+        let keys = Arc::new(Keys::new(config.keys(), aws, people, history, clock));
         let flush_uses = Arc::clone(&keys).flush_uses(tasks.shutdown().clone());
         tasks.keep_draining("keep uses of API keys", flush_uses);
         Access {
@@ -195,11 +197,12 @@ async fn start_services(
     let agent = agent(config, memory, deps, readiness, directory.clone(), tasks).await?;
     let bouncer = bouncer(deps, directory.clone(), agent.clone()).await?;
     tasks.keep_draining("send bounce mail", bouncer.run(tasks.shutdown().clone()));
+    let erasures = deps.records.erasures().await;
     let routes = routes
         .add_service(health)
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)
-        .add_service(submission(agent.clone(), largest_call, tasks));
+        .add_service(submission(agent.clone(), erasures, largest_call, tasks));
     let trail = Trail::start(&deps.queue, Arc::clone(keys), Arc::clone(&deps.clock), tasks);
     let routes = audit::admit_and_record(routes.prepare().into_axum_router(), admission, &trail);
     let signatures = Signatures::new(
