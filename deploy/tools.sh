@@ -184,7 +184,7 @@ machines() {
     if [ -e .tools/machines/installed ]; then return; fi
     has debootstrap || from_debian debootstrap
     echo "installing Debian into .tools/machines" >&2
-    rm -rf .tools/machines
+    rm -rf .tools/machines && mkdir .tools/machines
     debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,sudo,curl,ca-certificates,iproute2,adduser bookworm "$server" >/dev/null
     printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$server/usr/sbin/policy-rc.d"
     cp -a "$server" "$world"
