@@ -153,9 +153,12 @@ impl Source<'_> {
                 .map(|file| file.display().to_string())
                 .unwrap_or_default(),
         }))?;
-        for file in
-            files::collect(config_file.as_deref(), self.config.domains.secret_file.as_deref())?
-        {
+        let files =
+            files::collect(config_file.as_deref(), self.config.domains.secret_file.as_deref())?;
+        for warning in files.warnings {
+            print_stderr(format!("warning: {warning}"));
+        }
+        for file in files.copied {
             archive.add(Entry::File(file))?;
         }
         if let Some(log) = deps::message_log(self.config) {
