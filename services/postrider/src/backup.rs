@@ -1,6 +1,7 @@
 //! `postrider backup` and `postrider restore`: one file with all that an installation cannot recreate (ADR 83).
 //!
 //! Invariants: a backup holds no waiting mail. Only its owner can read it. A file with its final name is complete.
+//! Keys and suppressions get their backup also while the message log cannot.
 
 mod archive;
 mod files;
@@ -17,14 +18,14 @@ use api::internal::backup_entry::Entry;
 use api::internal::{BackupHeader, BackupRecord, BackupRecords, BackupRows, BackupStatus};
 use clap::Args;
 use cli::print::{print_stderr, refused};
-use message_log::Rows;
+use message_log::{Dump, Rows};
 use model::{Clock as _, SystemClock, Timestamp};
 use queue::{CopiedRecord, Queue};
 use records::Records;
 use runtime::Shutdown;
 
 use self::archive::{FORMAT, Writer};
-use self::shelf::Shelf;
+use self::shelf::{Extent, Shelf};
 use crate::config::Config;
 use crate::serve::backups::STATUS;
 use crate::serve::{self, deps};
@@ -99,11 +100,23 @@ impl Source<'_> {
     /// Nobody watches this kind of backup, so its failure is stored, too.
     async fn to_shelf(&self, directory: &Path) -> anyhow::Result<()> {
         let (queue, now) = (connect(self.config).await?, SystemClock.now());
-        let taking = async {
+        let take = async |extent: Extent| {
             let shelf = Shelf::open(directory, self.config.backup.max_bytes, now)?;
-            self.write(&queue, now, shelf).await?.finish()
+            let dump = match extent {
+                Extent::Whole => self.dump().await?,
+                Extent::WithoutLog => None,
+            };
+            self.write(&queue, dump, now, shelf).await?.finish(extent)
         };
-        let taken = taking.await;
+        let taken = match take(Extent::Whole).await {
+            Err(error) if self.config.message_log.is_some() => {
+                match take(Extent::WithoutLog).await {
+                    Ok(path) => Err(lacks_the_log(&path, error)),
+                    Err(_) => Err(error),
+                }
+            }
+            taken => taken,
+        };
         note(&queue, taken.as_ref().map(|_| now)).await;
         print_stderr(format!("wrote {}", taken?.display()));
         Ok(())
@@ -118,24 +131,43 @@ impl Source<'_> {
             return Err(refused(format!("{} exists; name a new file", path.display())));
         }
         let (queue, now) = (connect(self.config).await?, SystemClock.now());
+        let (dump, failure) = match self.dump().await {
+            Ok(dump) => (dump, None),
+            Err(error) => (None, Some(error)),
+        };
         if is_output {
-            self.write(&queue, now, std::io::stdout()).await?.flush()?;
+            self.write(&queue, dump, now, std::io::stdout()).await?.flush()?;
         } else {
             let context = || format!("write {}", path.display());
             let directory = std::path::absolute(path)?.with_file_name("");
             // Its mode is 0600.
             let file = tempfile::NamedTempFile::new_in(directory).with_context(context)?;
-            let file = self.write(&queue, now, file).await?;
+            let file = self.write(&queue, dump, now, file).await?;
             file.as_file().sync_all().with_context(context)?;
             file.persist_noclobber(path).with_context(context)?;
             print_stderr(format!("wrote {}", path.display()));
+        }
+        if let Some(error) = failure {
+            return Err(lacks_the_log(path, error));
         }
         note(&queue, Ok(now)).await;
         Ok(())
     }
 
+    /// A snapshot of the message log, if there is a database.
+    async fn dump(&self) -> anyhow::Result<Option<Dump>> {
+        let Some(log) = deps::message_log(self.config) else { return Ok(None) };
+        log.dump().await.map(Some).context("read the message log")
+    }
+
     /// The records come after the log, so they have every erasure that the log has missed.
-    async fn write<W: Write>(&self, queue: &Queue, now: Timestamp, out: W) -> anyhow::Result<W> {
+    async fn write<W: Write>(
+        &self,
+        queue: &Queue,
+        dump: Option<Dump>,
+        now: Timestamp,
+        out: W,
+    ) -> anyhow::Result<W> {
         let streams = queue.backup();
         ensure!(
             !streams.is_restoring().await?,
@@ -161,8 +193,7 @@ impl Source<'_> {
         for file in files.copied {
             archive.add(Entry::File(file))?;
         }
-        if let Some(log) = deps::message_log(self.config) {
-            let mut dump = log.dump().await.context("read the message log")?;
+        if let Some(mut dump) = dump {
             while let Some(Rows { table, columns, lines }) =
                 dump.next_rows().await.context("read the message log")?
             {
@@ -189,6 +220,12 @@ impl Source<'_> {
         }
         archive.finish()
     }
+}
+
+/// The failure of a backup that was written without the message log, for the reason `error`.
+fn lacks_the_log(path: &Path, error: anyhow::Error) -> anyhow::Error {
+    let file = if path == Path::new("-") { "the output".into() } else { path.to_string_lossy() };
+    error.context(format!("{file} has everything but the message log"))
 }
 
 /// Stores when a backup was taken, or why it has failed. Without the record, the list of problems calls it old.

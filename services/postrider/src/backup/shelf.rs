@@ -1,7 +1,7 @@
 //! The directory of the daily backups: writes a new one, and removes old ones to make room for it.
 //!
-//! Invariants: the backups stay within their limit, also while one is written. The newest complete one is removed only
-//! after another is complete. Files with other names are left alone.
+//! Invariants: the backups stay within their limit, also while one is written. The newest one never gives way,
+//! nor does the newest that has the message log. Files with other names are left alone.
 
 use std::collections::VecDeque;
 use std::fs::{DirBuilder, File};
@@ -15,14 +15,30 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use model::{ByteSize, Timestamp};
 
-/// The name of a backup, as a format for its time in UTC.
-const NAME: &str = "postrider-%Y-%m-%dT%H-%M-%SZ.backup";
 /// The name of a backup until it is complete.
 const UNFINISHED: &str = ".unfinished";
 /// An erased address must not stay in a backup for long.
 const MAX_AGE: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// A backup leaves a twentieth of its disk free, but no more than this. The queue may be on the same one.
 const MAX_RESERVE: u64 = 5 << 30;
+
+/// What a backup has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Extent {
+    Whole,
+    /// The message log could not be read, or did not fit.
+    WithoutLog,
+}
+
+impl Extent {
+    /// The name of such a backup, as a format for its time in UTC.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Whole => "postrider-%Y-%m-%dT%H-%M-%SZ.backup",
+            Self::WithoutLog => "postrider-%Y-%m-%dT%H-%M-%SZ.no-log.backup",
+        }
+    }
+}
 
 /// A backup that is being written into the directory. Dropping it removes what was written.
 pub(super) struct Shelf {
@@ -40,6 +56,7 @@ pub(super) struct Shelf {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Stored {
     taken_at: Timestamp,
+    extent: Extent,
     path: PathBuf,
     bytes: u64,
 }
@@ -54,9 +71,11 @@ pub(super) fn is_due(directory: &Path, now: Timestamp) -> bool {
 fn list(directory: &Path) -> io::Result<Vec<Stored>> {
     let stored = std::fs::read_dir(directory)?.filter_map(|entry| {
         let entry = entry.ok()?;
-        let time = DateTime::strptime(NAME, entry.file_name().to_str()?).ok()?;
+        let name = entry.file_name().into_string().ok()?;
+        let parse = |extent: Extent| Some((extent, DateTime::strptime(extent.name(), &name).ok()?));
+        let (extent, time) = parse(Extent::Whole).or_else(|| parse(Extent::WithoutLog))?;
         let taken_at = TimeZone::UTC.to_timestamp(time).ok()?;
-        Some(Stored { taken_at, path: entry.path(), bytes: entry.metadata().ok()?.len() })
+        Some(Stored { taken_at, extent, path: entry.path(), bytes: entry.metadata().ok()?.len() })
     });
     let mut stored = Vec::from_iter(stored);
     stored.sort();
@@ -85,8 +104,8 @@ impl Shelf {
     }
 
     /// Gives the backup its name, removes those that are too old, and returns its path.
-    pub(super) fn finish(self) -> anyhow::Result<PathBuf> {
-        let path = self.directory.join(self.now.strftime(NAME).to_string());
+    pub(super) fn finish(self, extent: Extent) -> anyhow::Result<PathBuf> {
+        let path = self.directory.join(self.now.strftime(extent.name()).to_string());
         let finish = || {
             self.file.sync_all()?;
             std::fs::rename(self.directory.join(UNFINISHED), &path)?;
@@ -97,6 +116,13 @@ impl Shelf {
         };
         finish().with_context(|| format!("write {}", path.display()))?;
         Ok(path)
+    }
+
+    /// Takes the oldest backup that may give way out of the list.
+    fn take_oldest(&mut self) -> Option<Stored> {
+        let newest = self.older.len().checked_sub(1)?;
+        let newest_whole = self.older.iter().rposition(|old| old.extent == Extent::Whole);
+        self.older.remove((0..newest).find(|at| Some(*at) != newest_whole)?)
     }
 
     /// Why `bytes` more do not fit, if they do not.
@@ -120,10 +146,8 @@ impl Shelf {
 impl Write for Shelf {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         while let Some(shortage) = self.shortage(bytes.len() as u64)? {
-            if self.older.len() < 2 {
-                return Err(io::Error::other(shortage));
-            }
-            self.older.pop_front().map_or(Ok(()), |oldest| std::fs::remove_file(oldest.path))?;
+            let oldest = self.take_oldest().ok_or_else(|| io::Error::other(shortage))?;
+            std::fs::remove_file(oldest.path)?;
         }
         let count = self.file.write(bytes)?;
         self.written += count as u64;
@@ -153,9 +177,18 @@ mod tests {
     }
 
     fn take(directory: &Path, number: i64, bytes: usize) -> anyhow::Result<PathBuf> {
+        take_as(Extent::Whole, directory, number, bytes)
+    }
+
+    fn take_as(
+        extent: Extent,
+        directory: &Path,
+        number: i64,
+        bytes: usize,
+    ) -> anyhow::Result<PathBuf> {
         let mut shelf = Shelf::open(directory, ByteSize(1000), day(number))?;
         shelf.write_all(&vec![0; bytes])?;
-        shelf.finish()
+        shelf.finish(extent)
     }
 
     fn days(directory: &Path) -> Vec<i64> {
@@ -178,5 +211,17 @@ mod tests {
         assert_eq!((days(dir), std::fs::read_dir(dir).unwrap().count()), (vec![5], 2));
         take(dir, 36, 10).unwrap();
         assert_eq!(days(dir), [36]);
+    }
+
+    #[test]
+    fn backups_without_the_log_do_not_displace_the_last_with_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        take(dir, 1, 600).unwrap();
+        for number in 2..=4 {
+            take(dir, number, 600).unwrap_err();
+            take_as(Extent::WithoutLog, dir, number, 100).unwrap();
+        }
+        assert_eq!(days(dir), [1, 3, 4]);
     }
 }
