@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use api::internal::backup_entry::Entry;
@@ -15,10 +16,11 @@ use api::internal::{
     IssuedCertificate, NoticeLedger,
 };
 use clap::{Args, ValueEnum};
-use cli::print::{local_time, plural, print, refused};
-use message_log::{LogError, Rows};
+use cli::print::{local_time, plural, print, print_stderr, refused};
+use message_log::{LogError, MessageLog, Rows};
 use queue::{CopiedRecord, Queue};
 use records::Kind as _;
+use runtime::Shutdown;
 
 use super::archive::Reader;
 use super::{connect, secret_name};
@@ -27,8 +29,9 @@ use crate::init::Units;
 use crate::init::rebuild::{self, Rebuilt};
 use crate::serve::deps;
 
-/// For how many seconds a PostgreSQL that is starting is awaited.
+/// How often PostgreSQL is asked again while it starts, or while it undoes the work of a killed restore.
 const DATABASE_PATIENCE: u32 = 60;
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// Flags of `restore`.
 #[derive(Debug, Clone, Args)]
@@ -120,16 +123,19 @@ async fn fill(
 ) -> anyhow::Result<()> {
     config.domains.sealer()?;
     check_secret(config, &backup.header)?;
-    let mut log = open_log(config, only).await?;
+    let queue = connect(config).await?;
+    let (mut log, only) = prepare_log(config, &queue, only).await?;
     let streams = match only {
         Some(Part::Log) => None,
-        Some(Part::Records) | None => Some(open_streams(&connect(config).await?).await?),
+        Some(Part::Records) | None => Some(open_streams(&queue).await?),
     };
+    let mut lacks_rows = log.is_some() && only != Some(Part::Records);
     while let Some(entry) = backup.next_entry().map_err(refused)? {
         match (entry, &mut log, &streams) {
             (Entry::Rows(BackupRows { table, columns, lines }), Some(log), _)
                 if only != Some(Part::Records) =>
             {
+                lacks_rows = false;
                 log.write(Rows { table, columns, lines }).await.context("write the message log")?;
             }
             (Entry::Records(page), _, Some(streams)) => {
@@ -145,10 +151,13 @@ async fn fill(
             _ => {}
         }
     }
+    if lacks_rows && only == Some(Part::Log) {
+        return Err(refused("this backup has no message log; use an earlier one"));
+    }
     let mut unknown = 0;
     if let Some(log) = log {
-        // The queue was empty, so the mail that the log takes for waiting is gone.
-        if streams.is_some() {
+        // If the queue was empty, or was never set up, the mail that the log takes for waiting is gone.
+        if streams.is_some() || queue.has_one_lane().await?.is_none() {
             unknown = log.mark_unknown().await.context("mark the mail that was waiting")?;
         }
         log.commit().await.context("write the message log")?;
@@ -156,45 +165,70 @@ async fn fill(
     if let Some(streams) = streams {
         streams.end_restore().await?;
     }
+    if lacks_rows {
+        print_stderr(
+            "warning: this backup has no message log. If an earlier one has it, run this before you start Postrider: \
+             postrider restore --only log FILE",
+        );
+    }
     print(summary(&backup.header, unknown))
 }
 
-/// The transaction of the log, if there is a database. Refuses one that has data, unless it is to stay.
-async fn open_log(
+/// The transaction of the log, if there is a database, and the part that is left to restore. Refuses a log that has data,
+/// unless it is to stay.
+async fn prepare_log(
     config: &Config,
+    queue: &Queue,
     only: Option<Part>,
-) -> anyhow::Result<Option<message_log::Restore>> {
+) -> anyhow::Result<(Option<message_log::Restore>, Option<Part>)> {
     let Some(log) = deps::message_log(config) else {
         return match only {
             Some(Part::Log) => Err(refused("--only log needs message_log.url")),
-            Some(Part::Records) | None => Ok(None),
+            Some(Part::Records) | None => Ok((None, only)),
         };
     };
+    let (streams, shutdown) = (queue.backup(), Shutdown::default());
+    let is_repeated = deps::with_retries(&shutdown, || streams.is_restoring()).await?;
+    let restore = open_log(&log, if is_repeated { DATABASE_PATIENCE } else { 0 }).await?;
+    if only == Some(Part::Records) || !restore.has_data().await? {
+        return Ok((Some(restore), only));
+    }
+    if is_repeated && only.is_none() {
+        print(
+            "The interrupted restore has left a complete message log, which stays. Once Postrider runs, list the mail \
+             that was waiting with: postrider log --status unknown",
+        )?;
+        return Ok((Some(restore), Some(Part::Records)));
+    }
+    Err(refused(
+        "this installation has data in its message log, and nothing was changed. Use an empty database, or keep this \
+         one with --only records",
+    ))
+}
+
+/// Becomes the only writer of the log. Waits for `pauses` if there is another.
+async fn open_log(log: &MessageLog, pauses: u32) -> anyhow::Result<message_log::Restore> {
     for _ in 0..DATABASE_PATIENCE {
         match log.check().await {
-            Err(LogError::Unavailable(_)) => {
-                tokio::time::sleep(std::time::Duration::from_secs(1)).await
-            }
+            Err(LogError::Unavailable(_)) => tokio::time::sleep(PAUSE).await,
             _ => break,
         }
     }
-    let restore = log.begin_restore().await.context("use message_log.url")?;
-    let restore = restore.ok_or_else(|| {
-        refused("Postrider is running, and writes the message log; stop it first")
-    })?;
-    if only != Some(Part::Records) && restore.has_data().await? {
-        return Err(refused(
-            "this installation has data in its message log, and nothing was changed. Use an empty database, or keep \
-             this one with --only records",
-        ));
+    for _ in 0..=pauses {
+        if let Some(restore) = log.begin_restore().await.context("use message_log.url")? {
+            return Ok(restore);
+        }
+        tokio::time::sleep(PAUSE).await;
     }
-    Ok(Some(restore))
+    Err(refused(
+        "Postrider or another restore is running, and writes the message log; stop it first",
+    ))
 }
 
 /// Begins the restore of the records. Refuses a queue that is in use.
 async fn open_streams(queue: &Queue) -> anyhow::Result<queue::Backup> {
     let streams = queue.backup();
-    let shutdown = runtime::Shutdown::default();
+    let shutdown = Shutdown::default();
     // An installation that nobody has used may have written these.
     let own = [
         AcmeAccount::prefix(),
