@@ -150,14 +150,10 @@ impl Acme {
         }
     }
 
-    /// The problem of a name that has not got its certificate. A tenant may take its time to publish a CNAME.
+    /// The problem of a name that has not got its certificate.
     fn problem(&self, name: &str, tenant: Option<&Tenant>, obstacle: &Obstacle) -> Option<Problem> {
-        let cause = match (obstacle, tenant) {
-            (Obstacle::Failed(error), _) => format!("{error:#}"),
-            (Obstacle::NoRecord, None) => "the name has no address in DNS".to_owned(),
-            (Obstacle::NoRecord | Obstacle::NoTurn, _) => return None,
-        };
         let end = self.deps.certificate.issued.leaves.read().get(name).map(|leaf| leaf.expires_at);
+        let (cause, remedy) = obstacle.explain(tenant, end)?;
         let end = end.filter(|end| *end > self.deps.clock.now());
         let summary = match end {
             Some(end) => format!(
@@ -166,7 +162,7 @@ impl Acme {
             ),
             None => format!("{name} has no valid certificate: {cause}"),
         };
-        let problem = CERTIFICATE_NOT_ISSUED.about(name, sentence(&summary));
+        let problem = CERTIFICATE_NOT_ISSUED.about(name, sentence(&summary)).remedy(remedy);
         Some(match (tenant, end) {
             (Some(tenant), _) => problem.of(tenant.clone()),
             (None, Some(_)) => problem,

@@ -5,7 +5,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use model::Tenant;
+use model::{Tenant, Timestamp};
+use records::problems::kinds::CERTIFICATE_NOT_ISSUED;
 use tokio::time::Instant;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -24,6 +25,31 @@ pub(super) enum Obstacle {
     NoTurn,
     /// The order has failed.
     Failed(anyhow::Error),
+}
+
+impl Obstacle {
+    /// The cause and the remedy, if this is a problem for a name whose last certificate has this `end`. A tenant may take
+    /// its time to publish a CNAME record, but once its host has had a certificate, links in mail depend on it.
+    pub(super) fn explain(
+        &self,
+        tenant: Option<&Tenant>,
+        end: Option<Timestamp>,
+    ) -> Option<(String, &'static str)> {
+        let usual = CERTIFICATE_NOT_ISSUED.remedy;
+        match (self, tenant, end) {
+            (Self::Failed(error), ..) => Some((format!("{error:#}"), usual)),
+            (Self::NoRecord, None, _) => Some(("the name has no address in DNS".to_owned(), usual)),
+            (Self::NoRecord, Some(_), None) => None,
+            (Self::NoRecord, Some(_), Some(_)) => Some((
+                "its CNAME record no longer leads here".to_owned(),
+                "Publish the CNAME record again: `postrider domain verify` shows it.",
+            )),
+            (Self::NoTurn, ..) => Some((
+                "the orders of this hour for tracking hosts are used up".to_owned(),
+                "Wait for its turn. If this lasts, mend the tracking hosts whose orders fail.",
+            )),
+        }
+    }
 }
 
 /// The failed tries for one name.
@@ -84,6 +110,15 @@ impl Round {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tracking_host_is_no_problem_only_while_it_waits_for_its_first_record() {
+        let (tenant, end) = ("acme".parse::<Tenant>().unwrap(), Some(Timestamp::UNIX_EPOCH));
+        let is_problem = |obstacle: Obstacle, end| obstacle.explain(Some(&tenant), end).is_some();
+        assert!(!is_problem(Obstacle::NoRecord, None));
+        assert!(is_problem(Obstacle::NoRecord, end));
+        assert!(is_problem(Obstacle::NoTurn, None) && is_problem(Obstacle::NoTurn, end));
+    }
 
     #[test]
     fn slow_name_servers_use_only_their_tenants_time() {
