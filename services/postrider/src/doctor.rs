@@ -9,6 +9,7 @@ mod network;
 mod problems;
 mod servers;
 mod sources;
+mod way_back;
 
 use std::collections::HashSet;
 use std::process::ExitCode;

@@ -85,9 +85,9 @@ async fn the_guides_lead_to_a_signed_message_and_back_from_a_backup() -> anyhow:
     machine.until(steps[2], "").await?;
     arrives_signed(&machine, "ann@gmail.example").await?;
     machine.run("postrider backup").await?;
-    doctor_walks_through_the_list(&machine).await?;
     the_public_port_serves_all_but_admin_keys(&machine).await?;
     bounces_come_back(&machine).await?;
+    doctor_walks_through_the_list(&machine).await?;
     a_backup_restores_on_an_empty_machine(&mut machine).await?;
     machine.stop_units().await
 }

@@ -1,4 +1,4 @@
-//! Asks ingest for the list of problems, and says what is known of the way back.
+//! Asks ingest for the list of problems.
 
 use std::time::Duration;
 
@@ -7,10 +7,9 @@ use model::{Clock as _, Problem, SystemClock};
 use prost::Message as _;
 use queue::{Queue, Topic};
 use records::problems::kinds::{DNS_RECORD_WRONG, has_lasted};
-use records::problems::words::time;
 use tokio::time::{sleep, timeout};
 
-use super::{CHECK_TIMEOUT, Finding, Grade};
+use super::{CHECK_TIMEOUT, Finding, Grade, way_back};
 use crate::config::Config;
 
 /// An ingest that is starting can miss a request, so it is asked this often.
@@ -23,7 +22,7 @@ pub(super) async fn check(config: &Config) -> Vec<Finding> {
     let checking = async {
         let settings = config.nats.settings(config.ingest.longest_stay());
         let queue = Queue::connect(settings).await.ok()?;
-        let (listed, way_back) = tokio::join!(listed(&queue), way_back(config, &queue));
+        let (listed, way_back) = tokio::join!(listed(&queue), way_back::check(config, &queue));
         queue.close().await;
         Some(way_back.into_iter().chain(listed).collect())
     };
@@ -76,18 +75,4 @@ fn finding(problem: Problem) -> Finding {
         finding.found.push_str(" This has just begun, and may pass.");
     }
     finding
-}
-
-/// Only a stranger can test incoming port 25. A bounce that has arrived is such a test.
-async fn way_back(config: &Config, queue: &Queue) -> Option<Finding> {
-    let host = &config.domains.publishing.as_ref()?.return_path_host;
-    let last = timeout(ANSWER_TIMEOUT, queue.reports().last_arrival()).await.ok()?.ok()?;
-    let evidence = match last {
-        Some(at) => format!("the last bounce or complaint arrived at {}", time(at)),
-        None => "no bounce or complaint has arrived yet".to_owned(),
-    };
-    Some(Finding::fine(
-        "way back",
-        format!("incoming port 25 of {host} was not tested; {evidence}"),
-    ))
 }
