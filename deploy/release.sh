@@ -71,6 +71,7 @@ END
     install -D -m 644 -t "$root/usr/share/doc/postrider" deploy/debian/copyright README.md CHANGELOG.md
     install -D -m 644 -t "$root/usr/share/doc/postrider/docs" docs/*.md
     install -t "$root/DEBIAN" deploy/debian/postinst deploy/debian/prerm
+    install -m 644 -t "$root/DEBIAN" deploy/debian/triggers
     architecture=$(dpkg --print-architecture)
     libc=$(objdump --dynamic-syms "$program" | grep -o 'GLIBC_[0-9.]*' | sort --version-sort | tail -1)
     # With a tilde, 0.2.0~rc.1 is older than 0.2.0.
