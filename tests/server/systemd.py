@@ -107,6 +107,7 @@ def three_commands_lead_to_signed_mail_and_unsubscribe(world, machine):
     served_certificate(world, "587")
     machine.run("sudo systemctl start postrider-backup")
     eventually("doctor finds nothing bad", lambda: machine.run("sudo postrider doctor --to gmail.example", check=False).returncode == 0)
+    assert "Postrider answers on port 25" in machine.says("sudo postrider doctor --to gmail.example -o json")
     assert '{"timestamp' not in machine.run("journalctl --unit postrider").stdout
 
 
@@ -173,6 +174,26 @@ def an_upgrade_loses_and_repeats_nothing(world, machine, key):
     assert "ann@gmail.example" in machine.says("sudo postrider suppression list")
 
 
+def a_killed_upgrade_leaves_postrider_running(machine):
+    state = lambda: machine.says("systemctl is-active postrider").strip()
+    machine.run("mkdir /run/systemd/system/postrider.service.d && printf '[Service]\\nExecStop=sleep 10\\n' >/run/systemd/system/postrider.service.d/slow.conf")
+    machine.run("systemctl daemon-reload && systemd-run --unit upgrade /var/lib/dpkg/info/postrider.postinst configure 0.0.1")
+    eventually("Postrider stops", lambda: state() == "deactivating")
+    machine.run("systemctl kill --signal KILL upgrade && rm -r /run/systemd/system/postrider.service.d")
+    eventually("Postrider runs again", lambda: state() == "active")
+    steps = re.findall(r"(Stopping|Stopped|Started) (postrider|postrider-nats)\.service", machine.says("journalctl --identifier systemd"))
+    assert [name for _, name in steps[-6:]] == ["postrider"] * 2 + ["postrider-nats"] * 3 + ["postrider"], steps
+    machine.run("systemctl daemon-reload")
+
+
+def updates_of_the_servers_take_effect(machine):
+    started = "systemctl show --value --property MainPID postrider-postgres postrider-redis"
+    before = set(machine.says(started).split())
+    machine.run("sudo dpkg --install /var/cache/apt/archives/postgresql-[0-9]*.deb /var/cache/apt/archives/redis-server_*.deb")
+    assert before.isdisjoint(machine.says(started).split())
+    eventually("the log answers", lambda: "bob@" in machine.says("sudo postrider log --to bob@gmail.example"))
+
+
 def a_backup_restores_on_a_new_machine(world, machine, key, link):
     world.wait_for_certificate()
     submit(world, key, to="later@gmail.example", send_at=run("date -u -d tomorrow +%FT%TZ").stdout.strip())
@@ -192,6 +213,10 @@ def a_backup_restores_on_a_new_machine(world, machine, key, link):
     (machine.root / "root/postrider.backup").write_bytes(content)
     machine.run(restore)
     assert "has data" in machine.says(restore)
+    # This leaves what a restore leaves if it is killed at its very end: a complete log, and unfinished records.
+    machine.run("sudo systemctl stop postrider-nats && rm -r /var/lib/postrider/nats/* && sudo systemctl start postrider-nats")
+    assert "damaged" in machine.says("head -c -1 postrider.backup | sudo postrider restore --only records -")
+    machine.run(restore)
     machine.run(start)
     world.wait_for_certificate()
     submit(world, key, to="eve@gmail.example", subject="Restored")
@@ -202,6 +227,26 @@ def a_backup_restores_on_a_new_machine(world, machine, key, link):
     world.wait_for_certificate("links.shop.example")
     assert world.curl(f"-w %{{redirect_url}} {shlex.quote(link)}").stdout == "https://shop.example/sale"
     arrive_once(world, [recipient for recipient in world.recipients() if recipient.startswith(("backup", "upgrade"))])
+    return machine
+
+
+def records_survive_without_the_database(world, machine):
+    earlier = (machine.root / "root/postrider.backup").read_bytes()
+    machine.run("sudo systemctl stop postrider-postgres && sudo postrider suppression add zoe@gmail.example")
+    assert machine.run("sudo systemctl start postrider-backup", check=False).returncode != 0
+    eventually("the list has the problem", lambda: "backup_failed" in machine.says("sudo postrider problems --profile admin -o json"))
+    newest = max((machine.root / "var/backups/postrider").glob("*.no-log.backup")).read_bytes()
+    machine.destroy()
+
+    machine = Machine(world, "third")
+    machine.run(INSTALL)
+    (machine.root / "root/postrider.backup").write_bytes(newest)
+    (machine.root / "root/earlier.backup").write_bytes(earlier)
+    restore, start = commands("backup.md", "Restore")
+    assert "--only log" in machine.run(restore).stderr
+    machine.run(f"sudo postrider restore --only log earlier.backup && {start}")
+    assert "zoe@gmail.example" in machine.says("sudo postrider suppression list")
+    assert "later@gmail.example" in machine.says("sudo postrider log --status unknown --all")
     return machine
 
 
@@ -216,7 +261,10 @@ def main():
     mail_goes_on_without_the_authority(world, machine)
     a_bad_configuration_fails_at_once_and_stays_failed(machine)
     an_upgrade_loses_and_repeats_nothing(world, machine, key)
-    a_backup_restores_on_a_new_machine(world, machine, key, link).destroy()
+    a_killed_upgrade_leaves_postrider_running(machine)
+    updates_of_the_servers_take_effect(machine)
+    machine = a_backup_restores_on_a_new_machine(world, machine, key, link)
+    records_survive_without_the_database(world, machine).destroy()
     world.remove()
 
 

@@ -88,6 +88,7 @@ async fn the_guides_lead_to_a_signed_message_and_back_from_a_backup() -> anyhow:
     the_public_port_serves_all_but_admin_keys(&machine).await?;
     bounces_come_back(&machine).await?;
     doctor_walks_through_the_list(&machine).await?;
+    records_are_backed_up_without_the_database(&machine).await?;
     a_backup_restores_on_an_empty_machine(&mut machine).await?;
     machine.stop_units().await
 }
@@ -142,6 +143,13 @@ async fn bounces_come_back(machine: &Machine) -> anyhow::Result<()> {
         .run("postrider send --from you@shop.example --to latebounce@gmail.example --text Hello")
         .await?;
     machine.until("postrider log --status bounced", "latebounce@").await.map(drop)
+}
+
+async fn records_are_backed_up_without_the_database(machine: &Machine) -> anyhow::Result<()> {
+    let backup = "POSTRIDER__MESSAGE_LOG__URL=postgres://nobody@127.0.0.1:1/gone postrider backup";
+    let failed = machine.attempt(backup).await?;
+    ensure!(failed.code == Some(1) && failed.err.contains("but the message log"), "{failed:?}");
+    machine.run("test -s backups/*.no-log.backup").await.map(drop)
 }
 
 async fn a_backup_restores_on_an_empty_machine(machine: &mut Machine) -> anyhow::Result<()> {
