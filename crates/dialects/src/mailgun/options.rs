@@ -24,6 +24,9 @@ const FIELDS: [(&str, &str); 11] = [
 ];
 /// The maximum bytes of X-Mailgun-Variables, which is not weighed before it is parsed. No tags can be so large.
 const MAX_VARIABLES_BYTES: usize = 16 << 10;
+/// The names of zones that have a meaning. RFC 2822 reads all others as UTC, so mail would leave at the wrong hour.
+const ZONES: [&str; 12] =
+    ["UT", "UTC", "GMT", "Z", "EST", "EDT", "CST", "CDT", "MST", "MDT", "PST", "PDT"];
 
 /// The options that were read so far.
 #[derive(Default)]
@@ -102,11 +105,16 @@ pub(super) fn time(name: &str, text: &str) -> Result<model::Timestamp, Error> {
     // Go and PHP write the zone as UTC, which RFC 2822 does not have.
     let dated = || {
         let parser = jiff::fmt::rfc2822::DateTimeParser::new().relaxed_weekday(true);
-        parser.parse_timestamp(text.replace(" UTC", " +0000")).ok()
+        let zone = text.split('(').next()?.split_whitespace().next_back()?;
+        let is_known =
+            zone.starts_with(['+', '-']) || ZONES.iter().any(|it| it.eq_ignore_ascii_case(zone));
+        parser.parse_timestamp(text.replace(" UTC", " +0000")).ok().filter(|_| is_known)
     };
     seconds().or_else(dated).or_else(|| text.parse().ok()).ok_or_else(|| {
-        let problem =
-            format!("{} is not a time; write Thu, 24 Dec 2026 18:00:00 +0000", quoted(text));
+        let problem = format!(
+            "{} is not a time with an offset; write Thu, 24 Dec 2026 18:00:00 +0000",
+            quoted(text)
+        );
         Error::invalid(name, problem)
     })
 }

@@ -52,6 +52,8 @@ pub(super) fn personalize(
         return Err(Error::invalid("to", problem));
     }
     let mut variables = match (json, built_in.first()) {
+        // PHP writes an empty object so.
+        (Some(b"[]"), _) => HashMap::new(),
         (Some(json), _) => by_address(json)?,
         (None, None) => return Ok(()),
         (None, Some(_)) if recipients == 1 => HashMap::new(),
