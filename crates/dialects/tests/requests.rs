@@ -274,6 +274,8 @@ fn a_batch_of_ghost_has_values_and_a_key() {
         assert_ne!(message.idempotency_key, batch(other).idempotency_key);
     }
     assert_eq!(batch("").idempotency_key, "");
+    let without_values = sent(MAILGUN, &[], "to=a@x.example,b@x.example&recipient-variables=[]");
+    assert_eq!(without_values[0].personalizations.len(), 2);
     assert_eq!(sent(MAILGUN, &[], "v:email-id=1&to=a@x.example")[0].idempotency_key, "");
 }
 
@@ -374,6 +376,34 @@ fn a_list_of_events_ends_with_an_empty_page_and_no_sooner() {
         request(&head(&format!("GET {next}"), &host), ""),
         Ok(ListEventsRequest { since, ..asked })
     );
+    let mut position = first;
+    let end = (0..2000).find(|number| {
+        let answer = page(&position, EventKind::Cancelled, &number.to_string());
+        let Answer::ReadOn(next) = answer else { return true };
+        position = head(&format!("GET {next}"), &host);
+        false
+    });
+    assert_eq!(end, Some(1000), "a request must not read on for ever");
+}
+
+/// Ghost goes on one second after the last event that it got, which was at 20.3 here.
+#[test]
+fn the_lists_of_ghost_leave_no_gap() {
+    let list = |times: &str| {
+        let route = format!("GET /v3/d/events?tags=bulk-email&ascending=yes&{times}");
+        request::<ListEventsRequest>(&head(&route, &[]), "").unwrap()
+    };
+    assert_eq!(list("begin=1.5&end=21.1").until, list("begin=21.3&end=99.5").since);
+}
+
+#[test]
+fn a_time_of_delivery_is_never_guessed() {
+    let form =
+        |zone: &str| format!("to=a@x.example&o:deliverytime=Thu, 1 Jan 1970 02:00:00 {zone}");
+    for (zone, seconds) in [("GMT", 7200), ("UTC", 7200), ("%2B0100 (CET)", 3600), ("EST", 25200)] {
+        assert_eq!(sent(MAILGUN, &[], form(zone))[0].send_at.unwrap().seconds, seconds);
+    }
+    assert!(refused(MAILGUN, &[], form("CET")).body().contains("o:deliverytime"));
 }
 
 /// The signature is botocore's.

@@ -3,7 +3,7 @@
 //! A client follows `paging.next` until a page is empty, and may give only its last segment. So that segment is a cursor
 //! with all filters.
 
-use api::v1::{Event, ListEventsRequest, ListEventsResponse};
+use api::v1::{Event, EventKind, ListEventsRequest, ListEventsResponse};
 use data_encoding::BASE64URL_NOPAD;
 use http::request::Parts;
 use http::uri::Scheme;
@@ -23,6 +23,10 @@ use crate::{Answer, Call, Error};
 const MAX_LIMIT: i32 = 300;
 /// The log tells times apart to this precision.
 const TICK: SignedDuration = SignedDuration::from_micros(1);
+/// One request reads past at most this many pages that have nothing to show. Then it gets an empty one, which has a next.
+const MAX_SKIPPED_PAGES: u32 = 1000;
+/// Ghost lists the events of its newsletters, automations and gifts by these labels.
+const GHOST_LISTS: [&str; 3] = ["bulk-email", "automation-email", "gift-delivery"];
 
 /// The filters of a list, and a position in it.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -40,6 +44,8 @@ struct Cursor {
     token: String,
     /// Whether the position is behind the last event that the list can ever have.
     is_over: bool,
+    /// The pages that this request has read past.
+    skipped: u32,
 }
 
 /// The URL of the list, without a cursor.
@@ -71,9 +77,17 @@ pub(super) fn first_page(head: &Parts) -> Result<Call, Error> {
             _ => return Err(Error::unsupported(name)),
         }
     }
+    if !cursor.severity.is_empty() && cursor.events.is_empty() {
+        cursor.events.push("failed".to_owned());
+    }
     cursor.ascending = ascending.unwrap_or(begin.zip(end).is_some_and(|(begin, end)| begin <= end));
     let (since, last) = if cursor.ascending { (begin, end) } else { (end, begin) };
     (cursor.since, cursor.until) = (since, last.map(after));
+    if cursor.ascending && cursor.tags.iter().any(|tag| GHOST_LISTS.contains(&tag.as_str())) {
+        // Ghost begins its next list one second after the last event that it got. That skips nothing only if each list
+        // has whole seconds.
+        (cursor.since, cursor.until) = (since.map(whole_second), last.map(whole_second));
+    }
     Ok(page(head, cursor))
 }
 
@@ -91,20 +105,25 @@ fn page(head: &Parts, cursor: Cursor) -> Call {
         let items = events.iter().filter_map(event::translate).filter(|item| cursor.shows(item));
         let items = Vec::from_iter(items);
         let next = cursor.after(events, &found.next_page_token);
-        let next_path = location.path_to(&next)?;
-        if items.is_empty() && !next.token.is_empty() && next.token != cursor.token {
-            return Ok(Answer::ReadOn(next_path.parse().map_err(internal)?));
+        let has_more = !next.token.is_empty() && next.token != cursor.token;
+        if items.is_empty() && has_more && cursor.skipped < MAX_SKIPPED_PAGES {
+            let path = location.path_to(&Cursor { skipped: cursor.skipped + 1, ..next })?;
+            return Ok(Answer::ReadOn(path.parse().map_err(internal)?));
         }
         let first = Cursor { token: String::new(), is_over: false, ..cursor.clone() };
-        let url = |path: String| format!("{}{path}", location.origin);
-        let paging = json!({ "first": url(location.path_to(&first)?), "next": url(next_path) });
+        let paging = json!({ "first": location.url_of(first)?, "next": location.url_of(next)? });
         Ok(Answer::json(&json!({ "items": items, "paging": paging })))
     })
 }
 
 impl Cursor {
     fn kinds(&self) -> impl Iterator<Item = i32> {
-        self.events.iter().flat_map(|name| event::kinds(name)).map(|kind| i32::from(*kind))
+        let has_severity = move |kind: &EventKind| {
+            self.severity.is_empty()
+                || (*kind == EventKind::Deferred) == (self.severity == "temporary")
+        };
+        let named = self.events.iter().flat_map(|name| event::kinds(name)).copied();
+        named.filter(has_severity).map(i32::from)
     }
 
     /// Whether no event can match.
@@ -167,6 +186,11 @@ impl Location {
         }
     }
 
+    /// The URL for a new request.
+    fn url_of(&self, cursor: Cursor) -> Result<String, Error> {
+        Ok(format!("{}{}", self.origin, self.path_to(&Cursor { skipped: 0, ..cursor })?))
+    }
+
     fn path_to(&self, cursor: &Cursor) -> Result<String, Error> {
         let json = serde_json::to_vec(cursor).map_err(internal)?;
         Ok(format!("{}/{}", self.path, BASE64URL_NOPAD.encode(&json)))
@@ -175,6 +199,10 @@ impl Location {
 
 fn after(time: Timestamp) -> Timestamp {
     time.checked_add(TICK).unwrap_or(time)
+}
+
+fn whole_second(time: Timestamp) -> Timestamp {
+    Timestamp::from_second(time.as_second()).unwrap_or(time)
 }
 
 /// The terms of a filter such as `a OR b`. Other operators are refused, because ignoring them would give a wrong list.
