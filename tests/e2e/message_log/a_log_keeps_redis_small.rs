@@ -1,6 +1,8 @@
 //! With a message log, 10 million messages a day need less than 4 GB of Redis. The log answers for the mail whose
 //! timelines have expired. `make proof` prints the figures of a larger run.
 
+use std::time::Duration;
+
 use anyhow::Context as _;
 use api::v1::{EventKind, JobState, SubmitRequest};
 use model::{Clock as _, SystemClock};
@@ -18,6 +20,9 @@ const MAX_GIGABYTES: f64 = 4.0;
 const KINDS: [&str; 6] = ["idem", "paid", "done", "log", "job", "msg"];
 /// The bytes for a key's expiry and its slots in two tables, which `MEMORY USAGE` leaves out.
 const KEY_OVERHEAD: usize = 56;
+/// A worker cannot tell the mail of its first seconds from mail that an earlier worker had, and keeps those completion
+/// records for days. That is no part of a steady rate.
+const FIRST_SECONDS: Duration = Duration::from_secs(6);
 
 #[tokio::test]
 async fn a_log_keeps_redis_small() -> anyhow::Result<()> {
@@ -25,6 +30,7 @@ async fn a_log_keeps_redis_small() -> anyhow::Result<()> {
     let setup = setup.configured(|it| it.delivery.providers = vec![limited("gmail", 100_000)]);
     let mut cluster = setup.start_with(1).await?;
     start_events(&mut cluster, "events").await?;
+    tokio::time::sleep(FIRST_SECONDS).await;
     let redis = cluster.stack()?.redis().url.clone();
     a_day_of_mail_fits(&cluster, &redis).await?;
     the_log_answers_for_older_mail(&mut cluster, &redis).await?;

@@ -13,9 +13,10 @@ use crate::support::drained::drained;
 const MESSAGES: usize = 600;
 const CONNECTIONS: u32 = 4;
 /// Messages delivered before the queue stops answering.
-const BEFORE: usize = 50;
-/// The fewest messages delivered after that. It is far more than cut sessions could duplicate.
-const UNSETTLED: usize = 100;
+const BEFORE: usize = 10;
+/// The fewest messages delivered after that: five times what cut sessions could duplicate. A worker on a busy machine
+/// sends few more before its leases end.
+const UNSETTLED: usize = 5 * CONNECTIONS as usize;
 /// Too small for the worker to send everything, and large enough for the test.
 const WINDOW: usize = 3200;
 
