@@ -109,7 +109,11 @@ impl Provider {
             refused("the identity provider has not confirmed this login; try again")
         })?;
         let address = id_token::verified_address(&claims).map(str::to_owned);
-        address.ok_or_else(|| refused("the identity provider has not verified your mail address"))
+        address.ok_or_else(|| {
+            let error = "the provider must send email, and email_verified or xms_edov as true";
+            tracing::info!(error, "single sign-on refused");
+            refused("the identity provider has not verified your mail address")
+        })
     }
 
     /// Exchanges the code for what the provider says about the person.
@@ -130,7 +134,8 @@ impl Provider {
             nonce: &nonce,
         };
         let claims = id_token::verify(token, &keys, &expected).context("verify the ID token")?;
-        let is_complete = claims.get("email").is_some() && claims.get("email_verified").is_some();
+        let is_complete =
+            claims.get("email").is_some() && id_token::verification(&claims).is_some();
         let Some(url) = endpoints.user_info.clone().filter(|_| !is_complete) else {
             return Ok(claims);
         };
@@ -155,9 +160,11 @@ impl Provider {
             .append_pair("redirect_uri", &self.redirect_uri)
             .append_pair("code_verifier", &answer.attempt)
             .finish();
-        // RFC 6749 section 2.3.1 encodes both parts before they are joined.
-        let encode =
-            |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+        // RFC 6749 section 2.3.1 encodes both parts before they are joined. Some providers decode neither, so the tilde
+        // stays: it means the same to all (RFC 3986 section 2.3).
+        let encode = |text: &str| {
+            String::from_iter(form_urlencoded::byte_serialize(text.as_bytes())).replace("%7E", "~")
+        };
         self.http
             .post(endpoints.token.clone())
             .basic_auth(
@@ -208,7 +215,8 @@ async fn fetch(request: RequestBuilder) -> anyhow::Result<Value> {
     let answer = request.header(ACCEPT, "application/json").send().await?;
     let code = answer.status();
     let json = serde_json::from_slice::<Value>(&answer.bytes().await?).unwrap_or_default();
-    ensure!(code.is_success(), "the provider answers {code}, with the error {}", json["error"]);
+    let (error, why) = (&json["error"], &json["error_description"]);
+    ensure!(code.is_success(), "the provider answers {code}, with the error {error}: {why}");
     ensure!(json.is_object(), "the provider's answer is no JSON object");
     Ok(json)
 }

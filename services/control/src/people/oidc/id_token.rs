@@ -30,9 +30,15 @@ pub(super) fn verify(token: &str, keys: &Value, expected: &Expected<'_>) -> anyh
 
 /// The address in `claims`, if the provider has verified it. Some providers write `true` as a string.
 pub(super) fn verified_address(claims: &Value) -> Option<&str> {
-    let verified = &claims["email_verified"];
-    let is_verified = verified.as_bool() == Some(true) || verified.as_str() == Some("true");
+    let verified = verification(claims)?;
+    let is_verified =
+        verified.as_bool() == Some(true) || matches!(verified.as_str(), Some("true" | "1"));
     claims["email"].as_str().filter(|_| is_verified)
+}
+
+/// The claim that says whether the address is verified. Microsoft Entra ID has one of its own.
+pub(super) fn verification(claims: &Value) -> Option<&Value> {
+    claims.get("email_verified").or_else(|| claims.get("xms_edov"))
 }
 
 /// Tries the keys with the id `kid`, or all keys if the token names none.
@@ -109,5 +115,16 @@ mod tests {
         };
         assert!(counts(json!(true)) && counts(json!("true")));
         assert!(!counts(json!(false)) && !counts(json!("false")) && !counts(Value::Null));
+    }
+
+    #[test]
+    fn entra_vouches_for_an_address_by_its_own_claim() {
+        let counts = |mut claims: Value| {
+            claims["email"] = json!("ann@shop.example");
+            verified_address(&claims).is_some()
+        };
+        assert!(counts(json!({ "xms_edov": true })) && counts(json!({ "xms_edov": "1" })));
+        assert!(!counts(json!({})) && !counts(json!({ "xms_edov": false })));
+        assert!(!counts(json!({ "email_verified": false, "xms_edov": true })));
     }
 }
