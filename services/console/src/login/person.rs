@@ -12,13 +12,13 @@ use api::v1::{
 use askama::Template;
 use axum::extract::{Extension, Form, Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, header};
-use axum::response::{Html, IntoResponse as _, Redirect, Response};
+use axum::response::{AppendHeaders, Html, IntoResponse as _, Redirect, Response};
 use runtime::client_behind;
 use serde::Deserialize;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::refuse;
+use super::{if_short, refuse};
 use crate::client::Client;
 use crate::in_progress::Permit;
 use crate::session::Cookie;
@@ -60,17 +60,19 @@ pub(crate) async fn ask_for_link(
     headers: HeaderMap,
     Form(fields): Form<Fields>,
 ) -> Response {
-    let asked: Result<(), Status> = async {
+    let asked: Result<Response, Status> = async {
         let stranger = Stranger::admit(&app, peer, &headers)?;
         let request = SendLoginLinkRequest { user: fields.user.clone() };
         let mut login = stranger.client("")?.login();
-        login.send_login_link(request).await.map(drop)
+        login.send_login_link(request).await?;
+        // The browser remembers the page, so that a stranger cannot choose where a mailed link leads.
+        let text = format!(" {}", Url::own(if_short(&fields.next)).as_ref());
+        let cookie = app.sessions.write(Cookie::Attempt, &text, &headers)?;
+        let page = LinkPage { user: &fields.user, link: "" }.to_string();
+        Ok(([(header::SET_COOKIE, cookie)], Html(page)).into_response())
     }
     .await;
-    match asked {
-        Ok(()) => Html(LinkPage { user: &fields.user, link: "" }.to_string()).into_response(),
-        Err(status) => refuse(&app, "", &status),
-    }
+    asked.unwrap_or_else(|status| refuse(&app, &fields.next, &status))
 }
 
 pub(crate) async fn confirm_link(
@@ -90,14 +92,16 @@ pub(crate) async fn use_link(
     Path(token): Path<String>,
     headers: HeaderMap,
 ) -> Response {
+    let text = app.sessions.read(Cookie::Attempt, &headers).unwrap_or_default();
+    let (_, next) = text.split_once(' ').unwrap_or_default();
     let entered: Result<Response, Status> = async {
         let stranger = Stranger::admit(&app, peer, &headers)?;
         let mut login = stranger.client("")?.login();
         let session = login.use_login_link(UseLoginLinkRequest { token }).await?.into_inner();
-        stranger.enter(&session.token, &headers, "/").await
+        stranger.enter(&session.token, &headers, next).await
     }
     .await;
-    entered.unwrap_or_else(|status| refuse(&app, "", &status))
+    entered.unwrap_or_else(|status| refuse(&app, next, &status))
 }
 
 pub(crate) async fn begin_single_sign_on(
@@ -138,9 +142,7 @@ pub(crate) async fn finish_single_sign_on(
         let origin = own_origin(&app, peer).await?;
         let mut login = stranger.client("")?.login();
         let session = login.finish_single_sign_on(request).await?.into_inner();
-        let mut answer = stranger.enter(&session.token, &origin, next).await?;
-        answer.headers_mut().append(header::SET_COOKIE, Cookie::Attempt.removal());
-        Ok(answer)
+        stranger.enter(&session.token, &origin, next).await
     }
     .await;
     entered.unwrap_or_else(|status| refuse(&app, next, &status))
@@ -157,7 +159,7 @@ impl<'a> Stranger<'a> {
         Client::new(&self.channel, token, self.browser)
     }
 
-    /// Puts the session into the cookie, and leads to `next`.
+    /// Puts the session into the cookie, ends the attempt, and leads to `next`.
     async fn enter(
         &self,
         token: &str,
@@ -168,7 +170,8 @@ impl<'a> Stranger<'a> {
         let mut identity = self.client(token)?.identity();
         identity.who_am_i(WhoAmIRequest::default()).await?;
         let cookie = self.app.sessions.write(Cookie::Session, &format!(" {token}"), request)?;
-        Ok(([(header::SET_COOKIE, cookie)], Redirect::to(Url::own(next).as_ref())).into_response())
+        let cookies = [cookie, Cookie::Attempt.removal()].map(|line| (header::SET_COOKIE, line));
+        Ok((AppendHeaders(cookies), Redirect::to(Url::own(next).as_ref())).into_response())
     }
 }
 
