@@ -104,13 +104,7 @@ impl Sessions {
 
     /// The text of a cookie that this console has written, unless it has expired.
     pub(crate) fn read(&self, cookie: Cookie, request: &HeaderMap) -> Option<String> {
-        let lines = request.get_all(header::COOKIE).into_iter();
-        let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-        let mut values = pairs.filter_map(|pair| {
-            let rest = pair.trim_ascii().strip_prefix(cookie.name().as_bytes())?;
-            rest.strip_prefix(b"=")
-        });
-        values.find_map(|value| {
+        cookie_values(request, cookie.name()).find_map(|value| {
             let sealed = URL_SAFE_NO_PAD.decode(value).ok()?;
             let plain = String::from_utf8(self.sealer.open(&sealed, cookie.name()).ok()?).ok()?;
             let (end, text) = plain.split_once(' ')?;
@@ -140,6 +134,18 @@ impl Sessions {
         let (_, key) = self.invitation.lock().take_if(is_it)?;
         Some(key)
     }
+}
+
+/// The values of the cookie `name`. Those of other applications on the domain can have any bytes.
+pub(crate) fn cookie_values<'a>(
+    request: &'a HeaderMap,
+    name: &'a str,
+) -> impl Iterator<Item = &'a str> {
+    let lines = request.get_all(header::COOKIE).into_iter();
+    let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pairs.filter_map(move |pair| {
+        std::str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('=')
+    })
 }
 
 #[cfg(test)]

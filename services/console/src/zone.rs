@@ -1,12 +1,14 @@
 //! The viewer's time zone. The script writes its name and its offset into a cookie.
 
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use jiff::civil::Date;
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 use model::Timestamp;
 
-const COOKIE: &str = "postrider_zone=";
+use crate::session::cookie_values;
+
+const COOKIE: &str = "postrider_zone";
 
 #[derive(Debug, Clone)]
 pub(crate) struct Zone {
@@ -18,17 +20,15 @@ pub(crate) struct Zone {
 impl Zone {
     /// The zone of a request. Its offset stands in for a name that this machine does not know, and UTC for both.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
-        let fields = headers.get_all(header::COOKIE).into_iter();
-        let cookies =
-            fields.filter_map(|field| field.to_str().ok()).flat_map(|field| field.split(';'));
-        let values = cookies.filter_map(|cookie| cookie.trim().strip_prefix(COOKIE));
+        let values = cookie_values(headers, COOKIE);
         let known = values.flat_map(|value| value.split('|')).find_map(Self::named);
         known.unwrap_or_else(|| Self { name: "UTC".into(), rules: TimeZone::UTC })
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
         let rules = DateTimeParser::new().parse_time_zone(name).ok()?;
-        Some(Self { name: name.into(), rules })
+        // A browser that does not know its zone says "Etc/Unknown", which would pass for UTC.
+        (!rules.is_unknown()).then(|| Self { name: name.into(), rules })
     }
 
     pub(crate) fn date(&self, time: Timestamp) -> Date {
@@ -59,7 +59,7 @@ impl Zone {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::HeaderValue;
+    use axum::http::{HeaderValue, header};
 
     use super::*;
 
@@ -73,5 +73,14 @@ mod tests {
         );
         let note = Zone::of(&headers).note(Timestamp::UNIX_EPOCH);
         assert!(note.contains("+05:30") && note.contains("23:30"), "{note}");
+    }
+
+    #[test]
+    fn odd_cookies_do_not_lose_the_zone() {
+        for line in ["town=Köln; postrider_zone=+01:00", "postrider_zone=Etc/Unknown|+01:00"] {
+            let value = HeaderValue::from_bytes(line.as_bytes()).unwrap();
+            let headers = HeaderMap::from_iter([(header::COOKIE, value)]);
+            assert_eq!(Zone::of(&headers).name, "+01:00", "{line}");
+        }
     }
 }
