@@ -11,6 +11,8 @@ use api::v1::{
 use clap::Args;
 use jiff::tz::TimeZone;
 use model::{Clock as _, SystemClock};
+use tonic::Status;
+use tonic_types::StatusExt as _;
 
 use super::output::{Format, FormatArgs, print_csv, warn_about};
 use super::{FilterArgs, reason_name};
@@ -159,13 +161,34 @@ impl StatsArgs {
 
 /// The name of this machine's time zone, or else its offset.
 fn own_zone() -> String {
-    let now = SystemClock.now().to_zoned(TimeZone::system());
-    now.time_zone().iana_name().map_or_else(|| now.strftime("%:z").to_string(), str::to_owned)
+    TimeZone::system().iana_name().map_or_else(own_offset, str::to_owned)
+}
+
+fn own_offset() -> String {
+    SystemClock.now().to_zoned(TimeZone::system()).strftime("%:z").to_string()
+}
+
+/// Whether the server has refused the zone. It may have no list of zones, or one without old names such as Asia/Calcutta.
+fn is_unknown_zone(status: &Status) -> bool {
+    let refused = status.get_details_bad_request();
+    refused.is_some_and(|it| it.field_violations.iter().any(|one| one.field == "time_zone"))
 }
 
 /// Prints the statistics. Exit codes: 0 done, 2 refused, 75 try again later.
 pub(crate) async fn run(args: &StatsArgs) -> anyhow::Result<ExitCode> {
-    let call = async |client: &ApiClient| client.log().statistics(args.request()).await;
+    let call = async |client: &ApiClient| {
+        let mut log = client.log();
+        match log.statistics(args.request()).await {
+            Err(status) if is_unknown_zone(&status) => {
+                let time_zone = own_offset();
+                print_stderr(format!(
+                    "the server does not know your time zone, so days are cut at {time_zone}"
+                ));
+                log.statistics(StatisticsRequest { time_zone, ..args.request() }).await
+            }
+            answer => answer,
+        }
+    };
     args.format.common.run(call, |answer, _| show(answer.get_ref(), args)).await
 }
 
