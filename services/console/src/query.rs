@@ -46,8 +46,11 @@ pub(crate) struct Reading {
 /// What the text of the box can mean, the most likely first. There is at least one reading.
 pub(crate) fn readings(text: &str, calendar: &Calendar<'_>) -> Result<Vec<Reading>, Status> {
     let typed = parse(text, calendar)?;
+    if !typed.header_message_id.is_empty() && typed.recipient.is_empty() {
+        return Ok(id_or_address(typed));
+    }
     let is_one_word =
-        typed.recipient.is_empty() && !typed.subject.contains(' ') && !text.contains("subject:");
+        typed.recipient.is_empty() && !typed.subject.contains(' ') && !names_subject(text);
     let mut rest = typed.clone();
     let word = std::mem::take(if is_one_word { &mut rest.subject } else { &mut rest.recipient });
     if word.is_empty() || word.starts_with(['@', '*']) {
@@ -69,6 +72,25 @@ pub(crate) fn readings(text: &str, calendar: &Calendar<'_>) -> Result<Vec<Readin
         .collect())
 }
 
+/// Angle brackets alone hold a Message-ID, or an address that was copied without its name.
+fn id_or_address(typed: SearchRequest) -> Vec<Reading> {
+    let mut request = typed.clone();
+    request.recipient = address(&std::mem::take(&mut request.header_message_id));
+    let is_address = Address::accept(&request.recipient).is_ok();
+    let to = is_address.then_some(Reading { name: "this address", request });
+    [Reading { name: "messages", request: typed }].into_iter().chain(to).collect()
+}
+
+fn names_subject(text: &str) -> bool {
+    text.contains("subject:") || text.contains("Subject:")
+}
+
+/// An address without the punctuation and the invisible marks that are copied with it.
+fn address(word: &str) -> String {
+    let is_invisible = |c: char| matches!(c, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
+    word.replace(is_invisible, "").trim_matches(['<', '>', '(', ')', '\'', ',', ';', '.']).into()
+}
+
 /// Sorts the words into fields. One without a filter's name is a Message-ID in angle brackets, an address, a date, or a
 /// part of the subject. After a name, angle brackets hold an address, as mail programs copy it.
 fn parse(text: &str, calendar: &Calendar<'_>) -> Result<SearchRequest, Status> {
@@ -79,8 +101,8 @@ fn parse(text: &str, calendar: &Calendar<'_>) -> Result<SearchRequest, Status> {
         let value = value.to_owned();
         let plain_before = std::mem::take(&mut plain);
         match name {
-            "to" | "mailto" => request.recipient = value,
-            "from" => request.from = value,
+            "to" | "mailto" => request.recipient = address(&value),
+            "from" => request.from = address(&value),
             "subject" => subject.push(value),
             "status" => request.statuses.extend(statuses(&value)?),
             "reason" => {
@@ -100,12 +122,16 @@ fn parse(text: &str, calendar: &Calendar<'_>) -> Result<SearchRequest, Status> {
             "key" => request.api_key = value,
             _ if word.starts_with('<') && word.contains('@') => {
                 let label = subject.split_off(subject.len() - plain_before).concat();
-                match label.is_empty() || label.eq_ignore_ascii_case("message-id:") {
-                    true => request.header_message_id = word,
-                    false => request.recipient = word.trim_matches(['<', '>']).into(),
+                let has_name = !label.is_empty()
+                    || !(request.recipient.is_empty() || request.recipient.contains('@'));
+                match has_name && !label.eq_ignore_ascii_case("message-id:") {
+                    true => request.recipient = address(&word),
+                    false => request.header_message_id = word,
                 }
             }
-            _ if word.contains('@') && word.len() > 1 => request.recipient = word,
+            _ if word.contains('@') && word.len() > 1 && !word.contains(' ') => {
+                request.recipient = address(&word);
+            }
             _ if days::is_date(&word) => calendar.limit(&mut request, "day", &word)?,
             _ => {
                 subject.push(word);
@@ -113,7 +139,12 @@ fn parse(text: &str, calendar: &Calendar<'_>) -> Result<SearchRequest, Status> {
             }
         }
     }
-    request.subject = subject.join(" ");
+    // Among plain words, quotes belong to the subject.
+    let is_plain = request == SearchRequest::default() && !names_subject(text);
+    request.subject = match is_plain && !text.trim_start().starts_with('"') {
+        true => Vec::from_iter(text.split_whitespace()).join(" "),
+        false => subject.join(" "),
+    };
     Ok(request)
 }
 
@@ -140,11 +171,15 @@ fn unknown(name: &str, value: &str) -> Status {
 /// Splits at spaces, except after a filter's name and in quotes. In quotes, a backslash escapes the next character.
 fn split(text: &str) -> Vec<String> {
     let (mut words, mut word, mut is_quoted) = (Vec::new(), String::new(), false);
-    let is_filter = |word: &str| FILTERS.iter().any(|(name, _)| *name == word);
+    // The names of header fields are pasted with a capital. "Status:" may well begin a subject.
+    let is_filter = |word: &str| {
+        FILTERS.iter().any(|(name, _)| *name == word) || matches!(word, "To" | "From" | "Subject")
+    };
     let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
             ':' if !is_quoted && is_filter(&word) => {
+                word.make_ascii_lowercase();
                 word.push(':');
                 while characters.next_if(|next| next.is_whitespace()).is_some() {}
             }
@@ -182,6 +217,7 @@ mod tests {
             ("to:ann.lee", "addresses, domains"),
             ("ann@", "addresses"),
             ("ann@gmail.com", "this address, addresses"),
+            ("<ann@gmail.com>", "messages, this address"),
             ("@gmail.com", "messages"),
             ("subject:ann", "messages"),
             ("your receipt", "messages"),
@@ -232,11 +268,17 @@ mod tests {
             ("from: a@b.example status: bounced", "from:a@b.example status:bounced"),
             ("subject:sale Ann Lee <a@b.example>", "subject:sale to:a@b.example"),
             ("mailto:a@b.example", "to:a@b.example"),
+            ("To: Ann <a@b.example>;", "to:a@b.example"),
+            ("From: a@b.example Subject: Sale", "from:a@b.example subject:Sale"),
+            ("\u{2068}a@b.example\u{2069},", "to:a@b.example"),
+            ("Your 27\" monitor", "subject:\"Your 27\\\" monitor\""),
+            ("\"@ann wrote\"", "subject:\"@ann wrote\""),
             ("Message-ID: <1@b.example>", "<1@b.example>"),
             ("campaign:\"\" sale", "sale campaign:"),
         ] {
             assert_eq!(parse(pasted).unwrap(), parse(meant).unwrap(), "{pasted}");
         }
+        assert_eq!(parse("'a@b.example';").unwrap().recipient, "a@b.example");
         let by_id = parse("<1@b.example>").unwrap();
         assert_eq!(by_id.header_message_id, "<1@b.example>");
     }
