@@ -11,10 +11,20 @@ use crate::pages::{Answer, Outcome};
 
 pub(crate) type Lines = Vec<Vec<String>>;
 
+/// Who opens a file.
+#[derive(Clone, Copy)]
+pub(crate) enum OpenedBy {
+    /// Excel reads UTF-8 only after a byte order mark.
+    Spreadsheet,
+    /// Other services take such a mark for a part of the first name.
+    Program,
+}
+
 /// `page` returns the lines for a page token, and the next token. If a later page fails, the connection is ended, so
 /// that the browser does not take a part for the whole.
 pub(crate) async fn csv<Reading>(
     file_name: &str,
+    opened_by: OpenedBy,
     names: &[&str],
     page: impl Fn(String) -> Reading + Send + 'static,
 ) -> Outcome
@@ -32,7 +42,12 @@ where
             Ok(Some((encode(&lines)?, next)))
         }
     });
-    let body = Body::from_stream(stream::once(future::ready(encode(&lines))).chain(rest));
+    let mark = match opened_by {
+        OpenedBy::Spreadsheet => "\u{feff}",
+        OpenedBy::Program => "",
+    };
+    let beginning = encode(&lines).map(|bytes| [mark.as_bytes(), bytes.as_slice()].concat());
+    let body = Body::from_stream(stream::once(future::ready(beginning)).chain(rest));
     let fields = [
         (header::CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()),
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{file_name}\"")),

@@ -221,7 +221,7 @@ impl Columns {
         let note = self.words(line).replace(char::is_control, " ");
         let address = ImportedAddress {
             line: 0,
-            recipient: field(Some(self.address)).to_owned(),
+            recipient: unguarded(field(Some(self.address))).to_owned(),
             scope: scope.into(),
             list: field(self.list).to_owned(),
             reason: reason.into(),
@@ -258,6 +258,11 @@ fn date(text: &str) -> Result<Option<prost_types::Timestamp>, String> {
 pub(super) fn field(line: &StringRecord, column: Option<usize>) -> &str {
     let field = column.and_then(|column| line.get(column));
     field.unwrap_or_default().trim()
+}
+
+/// `cell` without the apostrophe that the console's export puts before what a spreadsheet would take for a formula.
+fn unguarded(cell: &str) -> &str {
+    cell.strip_prefix('\'').filter(|rest| rest.starts_with(['=', '+', '-', '@'])).unwrap_or(cell)
 }
 
 /// A word as it is compared: "Email Address", "email_address" and "EmailAddress" are one.

@@ -5,7 +5,7 @@ use api::v1::{BounceClass, LogEntry, SearchRequest};
 use tonic::Status;
 
 use super::search;
-use crate::download::{self, Lines, utc};
+use crate::download::{self, Lines, OpenedBy, utc};
 use crate::pages::Outcome;
 use crate::story;
 use crate::visit::Visit;
@@ -28,7 +28,7 @@ pub(crate) async fn csv(visit: Visit) -> Outcome {
             Ok::<_, Status>((lines, found.next_page_token))
         }
     };
-    download::csv("messages.csv", &HEADER, page).await
+    download::csv("messages.csv", OpenedBy::Spreadsheet, &HEADER, page).await
 }
 
 /// The values under [`HEADER`].

@@ -9,7 +9,7 @@ use csv::StringRecord;
 use model::Timestamp;
 use tonic::Status;
 
-use crate::download::{self, Lines, utc};
+use crate::download::{self, Lines, OpenedBy, utc};
 use crate::pages::{Outcome, done};
 use crate::view::{Field, Form, Html, Look};
 use crate::visit::Visit;
@@ -27,7 +27,7 @@ pub(crate) async fn export(visit: Visit) -> Outcome {
             Ok::<_, Status>((named.map(line).collect::<Lines>(), listed.next_page_token))
         }
     };
-    download::csv("suppressions.csv", &HEADER, page).await
+    download::csv("suppressions.csv", OpenedBy::Program, &HEADER, page).await
 }
 
 /// The values under [`HEADER`].
@@ -75,12 +75,16 @@ pub(crate) async fn import(visit: Visit) -> Outcome {
 ///
 /// Another column is refused, because it may say that some of the addresses want mail.
 fn read(text: &str, skipped: u64) -> Result<Vec<ImportedAddress>, String> {
-    let mut reader =
-        csv::ReaderBuilder::new().flexible(true).trim(csv::Trim::All).from_reader(text.as_bytes());
+    // In many countries, Excel writes semicolons.
+    let first = text.lines().next().unwrap_or_default();
+    let delimiter = first.bytes().find(|byte| b",;\t".contains(byte)).unwrap_or(b',');
+    let mut reader = csv::ReaderBuilder::new();
+    let reader = reader.delimiter(delimiter).flexible(true).trim(csv::Trim::All);
+    let mut reader = reader.from_reader(text.as_bytes());
     let names = reader.headers().map_err(|error| error.to_string())?;
     let names = Vec::from_iter(names.iter().map(str::to_lowercase));
     if !names.iter().any(|name| name == HEADER[0])
-        || names.iter().any(|name| !HEADER.contains(&name.as_str()))
+        || names.iter().any(|name| !name.is_empty() && !HEADER.contains(&name.as_str()))
     {
         return Err(format!(
             "the first line must name the column email, and no others than {}. The operator can import the files of other services",
@@ -102,6 +106,14 @@ fn read(text: &str, skipped: u64) -> Result<Vec<ImportedAddress>, String> {
 
 /// `places` has the position of each column of [`HEADER`].
 fn address(record: &StringRecord, places: [Option<usize>; 7]) -> Result<ImportedAddress, String> {
+    let mut cells = record.iter().enumerate();
+    if cells.any(|(place, cell)| !cell.is_empty() && !places.contains(&Some(place))) {
+        return Err("it has a value in a column without a heading".into());
+    }
+    // The cell would swallow the addresses below it.
+    if record.iter().any(|cell| cell.contains('\n')) {
+        return Err("a quotation mark is not closed on this line".into());
+    }
     let [recipient, scope, list, reason, since, until, note] = places.map(|place| {
         let cell = place.and_then(|place| record.get(place)).unwrap_or_default();
         // The export has put the apostrophe there.
@@ -150,6 +162,28 @@ mod tests {
             (103, "c@b.example", SuppressionReason::Unspecified),
         ];
         assert_eq!(Vec::from_iter(read), expected);
+    }
+
+    #[test]
+    fn a_file_that_excel_has_saved_is_read() {
+        for text in [
+            "Email;Detail\r\na@b.example;late, twice\r\n",
+            "email\tdetail\na@b.example\tlate, twice\n",
+            "email,detail,,\na@b.example,\"late, twice\",,\n,,,\n",
+        ] {
+            let addresses = read(text, 0).unwrap();
+            let read = addresses.iter().map(|it| (it.recipient.as_str(), it.note.as_str()));
+            assert_eq!(Vec::from_iter(read), [("a@b.example", "late, twice")], "{text}");
+        }
+    }
+
+    #[test]
+    fn no_address_is_skipped_silently() {
+        for text in
+            ["email\na@b.example,c@b.example\n", "email,list\na@b.example,\"x\nc@b.example,y\n"]
+        {
+            assert!(read(text, 0).unwrap_err().starts_with("line 2"), "{text}");
+        }
     }
 
     #[test]

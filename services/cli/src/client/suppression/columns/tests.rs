@@ -38,6 +38,7 @@ fn the_files_of_other_services_are_read() {
             ["EmailAddress,Reason,LastUpdateTime", "a@b.example,COMPLAINT,2024-01-31T12:00:00Z"],
             "a@b.example COMPLAINT 2024-01-31T12:00:00Z ",
         ),
+        ("the console", ["email,reason", "'+a@b.example,complaint"], "+a@b.example COMPLAINT  "),
         (
             "Amazon SES, without a header",
             ["a@b.example,BOUNCE", "a@b.example,BOUNCE"],
