@@ -197,6 +197,7 @@ def support_finishes_its_job(sam):
     sam.reloads_until(address)
     with sam.page.expect_download() as export:
         sam.follow("Export")
+    assert export.value.path().read_bytes().startswith(b"\xef\xbb\xbf"), "Excel needs the byte order mark"
     assert [line["state"] for line in csv.DictReader(open(export.value.path())) if line["recipient"] == address] == ["bounced"]
     sam.follow(address)
     sam.sees("This address does not exist")

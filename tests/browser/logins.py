@@ -91,7 +91,7 @@ def mailed_links():
 def the_form_mails_a_link_and_names_no_account(browser):
     ann, pages = Person(browser), []
     for address in ["eve@gmail.example", ANN]:
-        ann.open("/login")
+        ann.open("/queue")
         ann.page.get_by_label("Mail address").fill(address)
         ann.press("Send me a link")
         ann.sees("Check your mail")
@@ -102,6 +102,7 @@ def the_form_mails_a_link_and_names_no_account(browser):
     ann.page.goto(link)
     ann.press("Log in")
     is_inside(ann)
+    assert ann.page.url == CONSOLE + "/queue"
     assert not call("GET /v1/log")["entries"], "the tenant sees the mail"
 
 

@@ -141,7 +141,7 @@ fn parse(text: &str, calendar: &Calendar<'_>) -> Result<SearchRequest, Status> {
     }
     // Among plain words, quotes belong to the subject.
     let is_plain = request == SearchRequest::default() && !names_subject(text);
-    request.subject = match is_plain && !text.trim_start().starts_with('"') {
+    request.subject = match is_plain && text.trim_start().find('"').is_some_and(|at| at > 0) {
         true => Vec::from_iter(text.split_whitespace()).join(" "),
         false => subject.join(" "),
     };
