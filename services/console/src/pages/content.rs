@@ -3,12 +3,13 @@
 use api::v1::{GetContentRequest, KeptContent};
 use axum::http::header;
 use axum::response::IntoResponse as _;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tonic::{Code, Status};
 
 use super::{Answer, Outcome};
 use crate::problem;
 use crate::view::Column::{Main, Number, Text};
-use crate::view::{Card, Html, Icon, Table, ago, button, empty, link, size};
+use crate::view::{Card, Html, Icon, Table, Url, ago, button, empty, link, size, stack};
 use crate::visit::Visit;
 
 /// The frame's `sandbox` alone would let the mail load images, and so count an open. This also holds outside the frame.
@@ -20,7 +21,11 @@ const PROLOGUE: &str = "<!doctype html><base target=\"_blank\">";
 const CONNECTING: [&str; 4] = ["link", "iframe", "frame", "meta"];
 
 async fn load(visit: &Visit) -> Result<KeptContent, Status> {
-    let request = GetContentRequest { id: visit.text("id"), tenant: visit.tenant.clone() };
+    let request = GetContentRequest {
+        id: visit.text("id"),
+        tenant: visit.tenant.clone(),
+        attachment: visit.parse("attachment", "a number")?.unwrap_or_default(),
+    };
     Ok(visit.api.contents().get_content(request).await?.into_inner())
 }
 
@@ -65,17 +70,26 @@ pub(super) async fn card(visit: &Visit, view: &str) -> Card {
     };
     let offers_images = title == "Preview" && !shows_images(visit);
     let cut = if content.is_truncated { "Only the beginning was kept." } else { "" };
-    let attachments = content
-        .attachments
-        .iter()
-        .map(|file| parts![&file.filename, &file.content_type, size(file.size_bytes.into())]);
-    let attachments = Table::new(&[Main("Attachment"), Text("Type"), Number("Size")], attachments);
     Card::new(title)
         .note(html!("{} {} It is deleted {}.", note, cut, ago(content.kept_until, visit.now)))
         .actions(offers_images.then(|| button(visit.here_with("images", "remote"), "Load images")))
-        .actions([button(url.segment("download"), "Download")])
-        .with(attachments.or(Html::default()))
+        .actions([button(url.clone().segment("download"), "Download")])
+        .with(attachments(&content, &url))
         .with(body)
+}
+
+/// The attachments of the message at `url`. Each is a link to its file, unless it may be cut off.
+fn attachments(content: &KeptContent, url: &Url) -> Html {
+    let rows = content.attachments.iter().zip(1_usize..).map(|(file, number)| {
+        let name = if file.filename.is_empty() { "Without a name" } else { &file.filename };
+        let url = url.clone().segment("download").with("attachment", &number.to_string());
+        let name = match content.is_truncated && number == content.attachments.len() {
+            true => stack(name, "It may be cut off."),
+            false => link(url, name),
+        };
+        parts![name, &file.content_type, size(file.size_bytes.into())]
+    });
+    Table::new(&[Main("Attachment"), Text("Type"), Number("Size")], rows).or(Html::default())
 }
 
 fn shows_images(visit: &Visit) -> bool {
@@ -98,12 +112,24 @@ pub(crate) async fn html(visit: Visit) -> Outcome {
     Ok(Answer::Other((policy, axum::response::Html(page)).into_response()))
 }
 
+/// The message or one attachment, as a file that the browser saves and never shows.
 pub(crate) async fn download(visit: Visit) -> Outcome {
+    let content = load(&visit).await?;
+    let (name, bytes) = match visit.parse::<usize>("attachment", "a number")? {
+        None => ("message.eml".to_owned(), content.raw),
+        Some(number) => {
+            let file = content.attachments.into_iter().nth(number.wrapping_sub(1));
+            let file = file.ok_or_else(|| Status::not_found("there is no such attachment"))?;
+            (file.filename, file.content)
+        }
+    };
+    // RFC 6266 section 4.3.
+    let name = utf8_percent_encode(&name, NON_ALPHANUMERIC);
     let fields = [
-        (header::CONTENT_TYPE, "application/octet-stream"),
-        (header::CONTENT_DISPOSITION, "attachment; filename=\"message.eml\""),
+        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename*=UTF-8''{name}")),
     ];
-    Ok(Answer::Other((fields, load(&visit).await?.raw).into_response()))
+    Ok(Answer::Other((fields, bytes).into_response()))
 }
 
 /// Renames the [`CONNECTING`] elements to one that has no effect. HTML has no other way to write a tag's name.

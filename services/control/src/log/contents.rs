@@ -51,7 +51,8 @@ impl Contents for ContentsService {
             return Err(status(Code::NotFound, "CONTENT_NOT_FOUND", &problem));
         };
         let kept_until = database.kept_until(&content);
-        let described = self.memory.compute(&tenant, move || describe(content));
+        let wanted = request.get_ref().attachment;
+        let described = self.memory.compute(&tenant, move || describe(content, wanted));
         Ok(Response::new(v1::KeptContent {
             kept_until: Some(api::timestamp_to_wire(kept_until)),
             ..described.await?
@@ -59,9 +60,9 @@ impl Contents for ContentsService {
     }
 }
 
-/// The message with its decoded parts.
-fn describe(content: Content) -> v1::KeptContent {
-    let kept = reports::with_stack_for(&content.raw, || decoded_parts(&content.raw));
+/// The message with its decoded parts, and with the bytes of the attachment whose number is `wanted`.
+fn describe(content: Content, wanted: u32) -> v1::KeptContent {
+    let kept = reports::with_stack_for(&content.raw, || decoded_parts(&content.raw, wanted));
     v1::KeptContent {
         message_id: content.message.to_string(),
         accepted_at: Some(api::timestamp_to_wire(content.accepted_at)),
@@ -72,7 +73,7 @@ fn describe(content: Content) -> v1::KeptContent {
     }
 }
 
-fn decoded_parts(raw: &[u8]) -> v1::KeptContent {
+fn decoded_parts(raw: &[u8], wanted: u32) -> v1::KeptContent {
     let mut kept = v1::KeptContent::default();
     if let Some(message) = MessageParser::default().parse(raw) {
         kept.subject = message.subject().unwrap_or_default().to_owned();
@@ -87,8 +88,11 @@ fn decoded_parts(raw: &[u8]) -> v1::KeptContent {
                 kept.html += html;
             }
         }
-        let attachments = message.attachments().take(MAX_ATTACHMENTS);
-        kept.attachments = attachments.map(attachment).collect();
+        for (part, number) in message.attachments().take(MAX_ATTACHMENTS).zip(1_u32..) {
+            let content = if number == wanted { part.contents().to_vec() } else { Vec::new() };
+            kept.attachments
+                .push(v1::KeptAttachment { content: content.into(), ..attachment(part) });
+        }
     }
     kept
 }
@@ -104,5 +108,6 @@ fn attachment(part: &MessagePart<'_>) -> v1::KeptAttachment {
         content_type: content_type.unwrap_or_else(|| "text/plain".to_owned()),
         size_bytes: u32::try_from(part.len()).unwrap_or(u32::MAX),
         content_id: part.content_id().unwrap_or_default().to_owned(),
+        ..Default::default()
     }
 }

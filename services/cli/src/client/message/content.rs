@@ -38,7 +38,8 @@ enum Part {
 
 /// Exit codes: 0 found, 2 refused or not kept, 75 try again later.
 pub(crate) async fn run(args: &ContentArgs) -> anyhow::Result<ExitCode> {
-    let request = GetContentRequest { id: args.id.clone(), tenant: args.tenant.clone() };
+    let request =
+        GetContentRequest { id: args.id.clone(), tenant: args.tenant.clone(), attachment: 0 };
     let call = async |client: &ApiClient| client.contents().get_content(request).await;
     args.common.run(call, |content, output| show(content.get_ref(), args.part, output)).await
 }
