@@ -6,10 +6,8 @@ mod state;
 use std::cmp::Reverse;
 
 use api::v1::{
-    Dimension, GetCampaignActivityRequest, ListSuspensionsRequest, Scope, Selection,
-    StatisticsRequest, StatisticsRow, Suspension,
+    Dimension, GetCampaignActivityRequest, Scope, Selection, StatisticsRequest, StatisticsRow,
 };
-use tonic::Status;
 
 use self::state::Campaign;
 use super::{Outcome, overview, queue, statistics};
@@ -38,8 +36,11 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         limit: MAX_CAMPAIGNS,
         ..Default::default()
     };
-    let (answer, suspensions, standing) =
-        tokio::join!(report.ask(request), suspensions(&visit), overview::standing(&visit));
+    let (answer, suspensions, standing) = tokio::join!(
+        report.ask(request),
+        queue::all_suspensions(&visit),
+        overview::standing(&visit)
+    );
     let answer = match answer {
         Ok(answer) => answer,
         Err(status) => {
@@ -83,7 +84,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let (whole, providers, suspensions, activity) = tokio::join!(
         report.by(Dimension::Campaign),
         report.by(Dimension::Provider),
-        suspensions(&visit),
+        queue::all_suspensions(&visit),
         log.get_campaign_activity(request)
     );
     let page = Page::new(&name).below("Campaigns", visit.url("/campaigns"));
@@ -114,11 +115,6 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         .with(columns(report.bounce_reasons(total), statistics::delivery_times(total)));
     let is_live = campaign.waiting() > 0 && total.recipients <= MAX_LIVE_RECIPIENTS;
     Ok(if is_live { page.live() } else { page }.into())
-}
-
-async fn suspensions(visit: &Visit) -> Result<Vec<Suspension>, Status> {
-    let listed = visit.api.operations().list_suspensions(ListSuspensionsRequest {}).await?;
-    Ok(listed.into_inner().suspensions)
 }
 
 fn controls(visit: &Visit, campaign: &Campaign) -> Vec<Html> {

@@ -6,13 +6,14 @@ mod search;
 use api::v1::submit_request::Content;
 use api::v1::{
     JobState, LogEntry, MessageParts, Scope, SearchRequest, SearchResponse, SubmitRequest,
+    Suspension,
 };
 use askama::Template;
 use model::{JobId, MessageId, Timestamp};
 use tonic::Status;
 
 use self::search::Found;
-use super::{Answer, Outcome, PAGE_SIZE, done, next_page, recipients};
+use super::{Answer, Outcome, PAGE_SIZE, done, next_page, queue, recipients};
 use crate::client::Client;
 use crate::report::{RANGES, log_warnings};
 use crate::view::Column::{Aside, Label, Main};
@@ -70,13 +71,14 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     let export = visit.same_query("/export/messages").with("as", reading.name);
     let advice = "Check the spelling, remove a filter, or choose a longer time range.";
     let none = empty(Icon::SEARCH, "No messages found", advice);
+    let table = table(&visit, &answer).await;
     let page = page
         .actions(recipient)
         .actions((!answer.entries.is_empty()).then(|| button(export, "Export")))
         .actions(test_dialog(&visit))
         .with_all(log_warnings(answer.coverage.as_ref()))
         .with(html!(r#"<p class="muted" role="status">{}</p>"#, account))
-        .with(Card::new("").with(table(&visit, &answer).or(none)));
+        .with(Card::new("").with(table.or(none)));
     Ok(page.into())
 }
 
@@ -105,19 +107,47 @@ pub(super) async fn results(
         ..request
     };
     match visit.api.log().search(request).await.map(tonic::Response::into_inner) {
-        Ok(found) => (log_warnings(found.coverage.as_ref()), table(visit, &found).or(none)),
+        Ok(found) => {
+            let table = table(visit, &found).await;
+            (log_warnings(found.coverage.as_ref()), table.or(none))
+        }
         Err(status) => (Vec::new(), problem::log_block(&status)),
     }
 }
 
-fn table(visit: &Visit, found: &SearchResponse) -> Table {
+async fn table(visit: &Visit, found: &SearchResponse) -> Table {
     let mut columns = vec![Main("Message"), Label("Status"), Aside("Campaign"), Aside("Accepted")];
     columns.extend(search::is_of_all_tenants(visit).then_some(Aside("Tenant")));
-    let table = Table::new(&columns, found.entries.iter().map(|entry| row(visit, entry)));
+    let waits = |entry: &LogEntry| matches!(entry.state(), JobState::Queued | JobState::Deferred);
+    // The list is worth showing without them.
+    let suspensions = match found.entries.iter().any(waits) {
+        true => queue::all_suspensions(visit).await.unwrap_or_default(),
+        false => Vec::new(),
+    };
+    let rows = found.entries.iter().map(|entry| {
+        row(visit, entry, suspensions.iter().find(|it| waits(entry) && holds(it, entry)))
+    });
+    let table = Table::new(&columns, rows);
     table.next_page(next_page(visit, &found.next_page_token))
 }
 
-fn row(visit: &Visit, entry: &LogEntry) -> Vec<Html> {
+/// Whether `suspension` is known to select `entry`. The log has a provider only after an attempt, and cannot tell which
+/// messages of a backlog the guard lets through.
+fn holds(suspension: &Suspension, entry: &LogEntry) -> bool {
+    let hop = entry.state_event.as_ref().and_then(|event| event.hop.as_ref());
+    let domain = entry.recipient.rsplit('@').next().unwrap_or_default();
+    suspension.selection.as_ref().is_some_and(|selection| {
+        let allows = |wanted: &str, value: &str| wanted.is_empty() || wanted == value;
+        suspension.accepted_until.is_none()
+            && allows(&selection.tenant, &entry.tenant)
+            && allows(&selection.campaign, &entry.campaign)
+            && allows(&selection.domain, domain)
+            && allows(&selection.provider, hop.map_or("", |hop| &hop.provider))
+            && [0, entry.class].contains(&selection.class)
+    })
+}
+
+fn row(visit: &Visit, entry: &LogEntry, held_by: Option<&Suspension>) -> Vec<Html> {
     let subject = entry.message.as_ref().map_or("", |message| &message.subject);
     let next_attempt = entry.state_event.as_ref().and_then(|event| event.next_attempt_at);
     let is_later = next_attempt.is_some_and(|at| at.seconds > visit.now.as_second());
@@ -125,6 +155,8 @@ fn row(visit: &Visit, entry: &LogEntry) -> Vec<Html> {
         LogEntry { complained: true, .. } => "Complained".into(),
         LogEntry { clicks: 1.., .. } => "Clicked".into(),
         LogEntry { opens: 1.., .. } => "Opened".into(),
+        _ if held_by.is_some_and(queue::is_by_guard) => "Paused".into(),
+        _ if held_by.is_some() => "Suspended".into(),
         _ if is_later && entry.state() == JobState::Queued => "Scheduled".into(),
         _ => words(entry.state().as_str_name(), "JOB_STATE_"),
     };

@@ -4,8 +4,8 @@ pub(crate) mod paused;
 
 use api::json::short;
 use api::v1::{
-    CancelSelectedRequest, Class, Grouping, Limit, ResumeRequest, RetryRequest, Scope, Selection,
-    SuspendRequest, Suspension, TopRequest, TopResponse, TopRow,
+    CancelSelectedRequest, Class, Grouping, Limit, ListSuspensionsRequest, ResumeRequest,
+    RetryRequest, Scope, Selection, SuspendRequest, Suspension, TopRequest, TopResponse, TopRow,
 };
 use tonic::Status;
 
@@ -159,6 +159,12 @@ pub(super) fn describe(selection: &Selection) -> String {
     ];
     let parts = named.into_iter().filter(|(_, value)| !value.is_empty());
     Vec::from_iter(parts.map(|(name, value)| format!("{name} {value}"))).join(", ")
+}
+
+/// The current suspensions that the person may see.
+pub(super) async fn all_suspensions(visit: &Visit) -> Result<Vec<Suspension>, Status> {
+    let listed = visit.api.operations().list_suspensions(ListSuspensionsRequest {}).await?;
+    Ok(listed.into_inner().suspensions)
 }
 
 /// A card with these suspensions, if there are any.

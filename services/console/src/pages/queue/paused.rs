@@ -1,11 +1,11 @@
 //! The page that asks what should become of suspended mail. It is the only way to resume it.
 
 use api::v1::{
-    Grouping, ListSuspensionsRequest, Scope, Selection, StatisticsRequest, Suspension, TopRequest,
+    GetReputationRequest, Grouping, Scope, Selection, StatisticsRequest, Suspension, TopRequest,
 };
 use tonic::Status;
 
-use super::{cancel_form, describe, is_by_guard, selection, with_selection};
+use super::{all_suspensions, cancel_form, describe, is_by_guard, selection, with_selection};
 use crate::pages::Outcome;
 use crate::query::term;
 use crate::report::waiting;
@@ -36,9 +36,12 @@ pub(super) fn way_on(visit: &Visit) -> Url {
 pub(crate) async fn show(visit: Visit) -> Outcome {
     let suspension = find(&visit, &selection(&visit)?.unwrap_or_default()).await?;
     let selection = suspension.selection.clone().unwrap_or_default();
-    // The guard's hold on a backlog selects less than a cancellation would, and than can be counted.
+    // The guard's hold on a backlog selects less than a cancellation would.
     let is_backlog = suspension.accepted_until.is_some();
-    let waiting = if is_backlog { None } else { count_waiting(&visit, &selection).await };
+    let waiting = match is_by_guard(&suspension) {
+        true => count_paused(&visit, &selection).await,
+        false => count_waiting(&visit, &selection).await,
+    };
     let (tone, verb) = match is_by_guard(&suspension) {
         true => (Tone::Bad, "The guard has paused"),
         false => (Tone::Warning, "Somebody has suspended"),
@@ -75,13 +78,21 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
 }
 
 async fn find(visit: &Visit, selection: &Selection) -> Result<Suspension, Status> {
-    let listed = visit.api.operations().list_suspensions(ListSuspensionsRequest {}).await?;
-    let mut all = listed.into_inner().suspensions.into_iter();
+    let mut all = all_suspensions(visit).await?.into_iter();
     // As for `Resume`, the class can be left out.
     let is_meant =
         |it: &Selection| it == selection || Selection { class: 0, ..it.clone() } == *selection;
     let found = all.find(|suspension| suspension.selection.as_ref().is_some_and(is_meant));
     found.ok_or_else(|| Status::not_found("this mail is not suspended any more"))
+}
+
+/// The number of messages that the guard holds, as Reputation shows it.
+async fn count_paused(visit: &Visit, selection: &Selection) -> Option<u64> {
+    let request = GetReputationRequest { tenant: selection.tenant.clone(), ..Default::default() };
+    let answer = visit.api.reputation().get_reputation(request).await.ok()?;
+    let findings = answer.into_inner().tenants.pop()?.findings.into_iter();
+    let own = findings.filter(|it| it.is_paused && it.selection.as_ref() == Some(selection));
+    own.map(|finding| finding.waiting).max()
 }
 
 /// The number of waiting messages. `None` if no call counts exactly this selection.
