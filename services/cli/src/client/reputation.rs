@@ -13,7 +13,8 @@ use model::shell_flag;
 use tonic::Status;
 
 use super::args::selection::words;
-use crate::client::{ApiClient, CommonArgs};
+use super::flow::subjects::subjects;
+use crate::client::{ApiClient, CommonArgs, Output};
 use crate::print::{Cell, Column, Page, Table, Tone, local_time, plural};
 
 /// Flags of `reputation`.
@@ -40,9 +41,17 @@ struct Sender<'a> {
 
 /// Exit codes: 0 shown, 2 refused, 75 try again later.
 pub(crate) async fn run(args: &ReputationArgs) -> anyhow::Result<ExitCode> {
-    let call = async |client: &ApiClient| args.ask(client).await;
-    let text = |found: &GetReputationResponse| args.page(found).print();
-    args.common.run(call, |found, output| output.message(&found, text)).await
+    let call = async |client: &ApiClient| -> Result<_, Status> {
+        let found = args.ask(client).await?;
+        let findings = found.tenants.iter().flat_map(|tenant| &tenant.findings);
+        let judged = findings.filter_map(|it| it.selection.clone()).collect();
+        let subjects = subjects(client, judged).await;
+        Ok((found, subjects))
+    };
+    let show = |(found, subjects): (GetReputationResponse, Vec<String>), output: Output| {
+        output.message(&found, |found| args.page(found, &subjects).print())
+    };
+    args.common.run(call, show).await
 }
 
 impl ReputationArgs {
@@ -62,13 +71,16 @@ impl ReputationArgs {
         Ok(all)
     }
 
-    fn page(&self, found: &GetReputationResponse) -> Page {
+    fn page(&self, found: &GetReputationResponse, subjects: &[String]) -> Page {
         let mut page = Page::new();
         for problem in &found.problems {
             page.toned(Tone::Bad, problem).text("");
         }
         for finding in found.tenants.iter().flat_map(|tenant| &tenant.findings) {
             describe(finding, &mut page);
+        }
+        for subject in subjects {
+            page.text(subject).text("");
         }
         let senders = senders(found);
         page.table(&overview(&senders)).text("");

@@ -9,8 +9,9 @@ use std::time::Duration;
 use api::v1::{Grouping, TopOrder, TopRequest, TopResponse};
 use clap::{Args, ValueEnum};
 use model::{Clock as _, SystemClock};
-use tonic::{Response, Status};
+use tonic::Status;
 
+use super::subjects::subjects;
 use crate::client::{ApiClient, CommonArgs, Output};
 use crate::print::{Page, Tone};
 
@@ -103,25 +104,41 @@ impl TopArgs {
 
 /// Exit codes: 0 printed, 2 refused, 75 try again later.
 pub(crate) async fn run(args: &TopArgs) -> anyhow::Result<ExitCode> {
-    let ask = async |client: &ApiClient| client.operations().top(args.request()).await;
     if args.once || args.common.output == Output::Json || !std::io::stdout().is_terminal() {
-        return args.common.ask(ask, |answer| page(args, answer).print()).await;
+        let call = async |client: &ApiClient| ask(args, client).await;
+        let show = |shown: Shown, output: Output| {
+            output.message(&shown.answer, |_| page(args, &shown).print())
+        };
+        return args.common.run(call, show).await;
     }
     let refresh = async |client: &ApiClient| -> anyhow::Result<()> {
-        let mut shown = Ok(ask(client).await?.into_inner());
+        let mut shown = Ok(ask(args, client).await?);
         loop {
             screen(args, &shown).print_as_screen()?;
             tokio::time::sleep(args.every).await;
-            shown = ask(client).await.map(Response::into_inner);
+            shown = ask(args, client).await;
         }
     };
     args.common.server.run(refresh).await
 }
 
+/// An answer, and the subjects of its suspended campaigns.
+struct Shown {
+    answer: TopResponse,
+    subjects: Vec<String>,
+}
+
+async fn ask(args: &TopArgs, client: &ApiClient) -> Result<Shown, Status> {
+    let answer = client.operations().top(args.request()).await?.into_inner();
+    let suspended = answer.suspensions.iter().filter_map(|it| it.selection.clone()).collect();
+    let subjects = subjects(client, suspended).await;
+    Ok(Shown { answer, subjects })
+}
+
 /// An error is shown in place of the table, because the server may come back.
-fn screen(args: &TopArgs, shown: &Result<TopResponse, Status>) -> Page {
+fn screen(args: &TopArgs, shown: &Result<Shown, Status>) -> Page {
     match shown {
-        Ok(answer) => page(args, answer),
+        Ok(shown) => page(args, shown),
         Err(status) => {
             let mut page = Page::new();
             let problem = format!("no answer, trying again: {}", status.message());
@@ -131,7 +148,7 @@ fn screen(args: &TopArgs, shown: &Result<TopResponse, Status>) -> Page {
     }
 }
 
-fn page(args: &TopArgs, answer: &TopResponse) -> Page {
+fn page(args: &TopArgs, Shown { answer, subjects }: &Shown) -> Page {
     let name = match args.by {
         // Only workers know the providers.
         By::Provider if answer.workers == 0 => "DOMAIN",
@@ -139,5 +156,5 @@ fn page(args: &TopArgs, answer: &TopResponse) -> Page {
         By::Domain => "DOMAIN",
         By::Tenant => "TENANT",
     };
-    print::text(Page::new(), name, answer, SystemClock.now())
+    print::text(Page::new(), name, answer, subjects, SystemClock.now())
 }

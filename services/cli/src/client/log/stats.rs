@@ -216,7 +216,8 @@ pub fn page(answer: &StatisticsResponse, by: &[By]) -> Page {
     if total.bounced > 0 {
         let mut reasons = Table::new([Column::Text("BOUNCE REASON"), Column::Number("RECIPIENTS")]);
         for reason in &total.bounce_reasons {
-            let name = reason_name(reason.bounce_class());
+            let name = reason_name(reason.bounce_class())
+                .replace("unspecified", "other, such as a forwarding address");
             reasons.row([Cell::new(name), Cell::new(reason.recipients)]);
         }
         page.text("").table(&reasons);

@@ -10,14 +10,18 @@ use crate::print::{Cell, Column, Page, Table, Tone};
 /// The headline shows the age of figures that are older.
 const FRESH_SECONDS: i64 = 5;
 
-/// Adds a headline and the table to `page`. `name` is the header of the first column.
+/// Adds a headline, the lines in `subjects` and the table to `page`. `name` is the header of the first column.
 pub(super) fn text(
     mut page: Page,
     name: &'static str,
     answer: &TopResponse,
+    subjects: &[String],
     now: Timestamp,
 ) -> Page {
     headline(&mut page, answer, now);
+    for subject in subjects {
+        page.text(subject);
+    }
     page.text("").table(&table(name, &answer.rows, now));
     if answer.more_rows > 0 {
         page.text(&format!("and {} more", answer.more_rows));
@@ -171,7 +175,7 @@ counted 20s ago
 
 PROVIDER  WAITING  OLDEST  SENT/MIN  DEFERRED/MIN  BOUNCED/MIN  CONNS  LIMITED BY
 gmail       12340     12m       300             0            0     20  our rate limit: 5/s";
-        let page = text(Page::with_width(100), "PROVIDER", &answer, now);
+        let page = text(Page::with_width(100), "PROVIDER", &answer, &[], now);
         assert_eq!(page.plain(), expected);
     }
 
