@@ -38,5 +38,6 @@ pub use outcome::{Outcome, State};
 pub use search::events::{EventPage, EventSearch, ListedEvent};
 pub use search::{Found, Place, Recipient, Search, Status};
 pub use statistics::campaign::{Activity, ActivityHour, CampaignStart};
-pub use statistics::{Counts, Dimension, Group, Interval, Statistics, Table};
+pub use statistics::counts::Counts;
+pub use statistics::{Dimension, Group, Interval, Statistics, Table};
 pub use write::{Position, Refusal, Removed, Size, Writer};
