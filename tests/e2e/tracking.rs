@@ -4,4 +4,4 @@ mod each_reader_gets_her_own_values;
 mod late_reactions_are_named;
 mod links_outlive_an_outage;
 mod opens_and_clicks_become_events;
-mod reader;
+pub(crate) mod reader;

@@ -4,47 +4,59 @@
 use anyhow::Context as _;
 use api::v1::submit_request::Content;
 use api::v1::{
-    Dimension, EventKind, GetCampaignActivityRequest, Interval, Personalization, ResendRequest,
+    CampaignHour, EventKind, GetCampaignActivityRequest, Interval, Personalization, ResendRequest,
     RetryMessageRequest, SearchRequest, StatisticsRequest, SubmitRequest, SubmitResponse,
 };
 use mailsim::ledger::{Entry, Outcome};
-use tests::{Api, Cluster, PATIENCE, Setup, eventually, letter};
+use model::{Clock as _, SystemClock};
+use reqwest::Method;
+use tests::{Api, Cluster, PATIENCE, eventually, letter};
 use tonic::{Code, Status};
 
-use super::{caught_up, search, start_events, statistics};
-use crate::PROGRAM;
+use super::{caught_up, search, start_events, statistics, total};
+use crate::tracking::reader::{Reader, TARGET, Urls, newsletter};
 
 const ANN: &str = "Ann.Lee@gmail.example";
+const ANNA: &str = "anna@gmail.example";
+const SUBJECT: &str = "Spring is here";
 const DEFERRED: &str = "defer@gmail.example";
 
 #[tokio::test]
 async fn support_can_finish_its_job() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).tenant("globex").administered();
-    let mut cluster = setup.with_postgres().start_with(1).await?;
+    let reader = Reader::new()?;
+    let mut cluster = reader.setup().tenant("globex").with_postgres().start_with(1).await?;
+    cluster.stack()?.add_domain(0, "acme.example").await?;
+    cluster.stack()?.start_feedback().await?;
     cluster.administer("tenant content acme on").await?;
+    cluster
+        .administer("tracking set --tenant acme --opens on --clicks on --mode individual")
+        .await?;
     start_events(&mut cluster, "events").await?;
     let acme = cluster.api(0)?;
     let mut ids = Vec::new();
     for (to, kind) in [
         (ANN, EventKind::Delivered),
-        ("anna@gmail.example", EventKind::Delivered),
+        (ANNA, EventKind::Delivered),
         ("bounce+joann@gmail.example", EventKind::Bounced),
     ] {
         let id = acme
-            .submit(SubmitRequest { campaign: "spring".into(), ..letter(to) })
+            .submit(SubmitRequest { campaign: "spring".into(), ..newsletter(SUBJECT, &[to]) })
             .await?
             .message_id;
         acme.has_event(&id, kind).await?;
         ids.push(id);
     }
     caught_up(&acme).await?;
+    let mail = [reader.open(SUBJECT, ANN).await?, reader.open(SUBJECT, ANNA).await?];
 
     mail_is_found_by_its_beginning(&cluster, &acme, &ids[0]).await?;
-    the_campaign_equals_the_ledger(&cluster, &acme).await?;
     days_begin_at_the_midnight_of_their_zone(&acme).await?;
     a_copy_is_a_new_message(&cluster, &acme, &ids[0]).await?;
     a_copy_is_never_wrong(&cluster, &acme, &ids[2]).await?;
     one_message_is_retried_and_cancelled(&cluster, &acme).await?;
+    readers_open_and_click(&cluster, &reader, &mail).await?;
+    the_campaign_equals_the_ledger(&cluster, &acme).await?;
+    the_campaign_is_named_by_its_subject(&cluster).await?;
     cluster.finish().await
 }
 
@@ -82,19 +94,64 @@ async fn mail_is_found_by_its_beginning(
     Ok(())
 }
 
+/// Two people open three times, and click three times on two links. A machine does both, too.
+async fn readers_open_and_click(
+    cluster: &Cluster,
+    reader: &Reader,
+    [ann, anna]: &[Urls; 2],
+) -> anyhow::Result<()> {
+    let delivered_at = ledger(cluster, "bounce+joann@gmail.example")?[0].time;
+    eventually("a person could click", PATIENCE, async || {
+        Ok((SystemClock.now().duration_since(delivered_at).as_secs() > 5).then_some(()))
+    })
+    .await?;
+    for url in [&ann.pixels[0], &anna.links[1]] {
+        reader.ask(Method::GET, url, "curl/8.5.0").await?;
+    }
+    for url in [&ann.pixels[0], &ann.pixels[0], &anna.pixels[0]] {
+        reader.follow(url).await?;
+    }
+    for url in [&ann.links[0], &ann.links[1], &anna.links[0]] {
+        reader.follow(url).await?;
+    }
+    Ok(())
+}
+
 async fn the_campaign_equals_the_ledger(cluster: &Cluster, acme: &Api) -> anyhow::Result<()> {
     let request = GetCampaignActivityRequest { campaign: "spring".into(), ..Default::default() };
+    let by_campaign = StatisticsRequest { campaign: Some("spring".into()), ..Default::default() };
+    eventually("the log has the opens and clicks", PATIENCE, async || {
+        let counts = total(acme, by_campaign.clone()).await?;
+        Ok((counts.opens >= 3 && counts.clicks >= 3).then_some(()))
+    })
+    .await?;
+    caught_up(acme).await?;
+    let mut entries = Vec::new();
+    for recipient in [ANN, ANNA, "bounce+joann@gmail.example"] {
+        entries.extend(ledger(cluster, recipient)?);
+    }
+    let arrived = entries.iter().filter(|it| it.outcome == Outcome::Accepted).count() as u64;
+    let counts = total(acme, by_campaign).await?;
+    assert_eq!((counts.delivered, counts.bounced), (arrived, entries.len() as u64 - arrived));
+    assert_eq!([counts.opened, counts.opens, counts.clicked, counts.clicks], [2, 3, 2, 3]);
+
     let activity = acme.log().get_campaign_activity(request.clone()).await?.into_inner();
-    let arrived = cluster.ledger()?.iter().filter(|it| it.outcome == Outcome::Accepted).count();
-    assert_eq!(activity.hours.iter().map(|hour| hour.delivered).sum::<u64>(), arrived as u64);
+    let sum = |figure: fn(&CampaignHour) -> u64| activity.hours.iter().map(figure).sum::<u64>();
+    assert_eq!([sum(|it| it.delivered), sum(|it| it.opens), sum(|it| it.clicks)], [arrived, 3, 3]);
+    let links = Vec::from_iter(activity.links.iter().map(|link| (link.url.as_str(), link.clicks)));
+    assert_eq!(links, [(TARGET, 2), ("https://shop.example/b", 1)]);
     let of_globex = cluster.api(1)?.log().get_campaign_activity(request).await?.into_inner();
-    assert!(of_globex.hours.is_empty());
-    let request =
-        StatisticsRequest { group_by: vec![Dimension::Campaign.into()], ..Default::default() };
-    let row = statistics(acme, request).await?.rows.pop().context("no campaign")?;
-    assert_eq!(row.campaign_start.context("no first message")?.subject, "Your receipt");
-    assert!(cluster.administer("stats --by campaign").await?.contains("Your receipt"));
+    assert!(of_globex.hours.is_empty() && of_globex.links.is_empty());
     Ok(())
+}
+
+async fn the_campaign_is_named_by_its_subject(cluster: &Cluster) -> anyhow::Result<()> {
+    assert!(cluster.administer("stats --by campaign").await?.contains(SUBJECT));
+    cluster.administer("suspend --tenant acme --campaign spring --for 1h --reason typo").await?;
+    eventually("top has the subject", PATIENCE, async || {
+        Ok(cluster.administer("top").await?.contains(SUBJECT).then_some(()))
+    })
+    .await
 }
 
 async fn days_begin_at_the_midnight_of_their_zone(acme: &Api) -> anyhow::Result<()> {

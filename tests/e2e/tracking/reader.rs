@@ -13,16 +13,16 @@ use reqwest::{Client, Method, Response};
 use tempfile::TempDir;
 use tests::{PATIENCE, Setup, eventually, letter_to};
 
-pub(super) const BROWSER: &str =
+pub(crate) const BROWSER: &str =
     "Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0";
-pub(super) const TARGET: &str = "https://shop.example/sale?id=7&copy=2#top";
+pub(crate) const TARGET: &str = "https://shop.example/sale?id=7&copy=2#top";
 /// Three links that are tracked, and two that are not.
-pub(super) const HTML: &str = r#"<body><a href="https://shop.example/sale?id=7&amp;copy=2#top">Sale</a>
+pub(crate) const HTML: &str = r#"<body><a href="https://shop.example/sale?id=7&amp;copy=2#top">Sale</a>
     <a href="https://shop.example/b">B</a> <a href="https://shop.example/c">C</a>
     <a href="https://app.example/open">App</a> <a href="https://shop.example/bye">Unsubscribe</a></body>"#;
 
 /// A message with [`HTML`].
-pub(super) fn newsletter(subject: &str, recipients: &[&str]) -> SubmitRequest {
+pub(crate) fn newsletter(subject: &str, recipients: &[&str]) -> SubmitRequest {
     let mut request = letter_to(recipients);
     if let Some(Content::Parts(parts)) = &mut request.content {
         (parts.subject, parts.html) = (subject.into(), HTML.into());
@@ -31,22 +31,22 @@ pub(super) fn newsletter(subject: &str, recipients: &[&str]) -> SubmitRequest {
 }
 
 /// Reads the mail that the simulator has received, and follows its links.
-pub(super) struct Reader {
+pub(crate) struct Reader {
     inbox: TempDir,
     /// Where feedback answers links.
-    pub(super) web: SocketAddr,
+    pub(crate) web: SocketAddr,
     client: Client,
 }
 
 /// The URLs in a delivered message.
 #[derive(Debug)]
-pub(super) struct Urls {
-    pub(super) links: Vec<String>,
-    pub(super) pixels: Vec<String>,
+pub(crate) struct Urls {
+    pub(crate) links: Vec<String>,
+    pub(crate) pixels: Vec<String>,
 }
 
 impl Reader {
-    pub(super) fn new() -> anyhow::Result<Self> {
+    pub(crate) fn new() -> anyhow::Result<Self> {
         let web = free_port()?;
         let client = Client::builder().no_proxy().tls_certs_only([]).redirect(Policy::none());
         Ok(Self {
@@ -61,7 +61,7 @@ impl Reader {
     }
 
     /// An administered cluster whose links and mail reach this reader.
-    pub(super) fn setup(&self) -> Setup {
+    pub(crate) fn setup(&self) -> Setup {
         let setup = Setup::new(crate::PROGRAM).administered().configured(|config| {
             config.feedback.tracking_url = format!("http://localhost:{}", self.web.port());
             config.feedback.unsubscribe_listen = self.web.to_string();
@@ -72,7 +72,7 @@ impl Reader {
     }
 
     /// The messages that have arrived so far.
-    pub(super) fn received(&self) -> anyhow::Result<Vec<Vec<u8>>> {
+    pub(crate) fn received(&self) -> anyhow::Result<Vec<Vec<u8>>> {
         let mut messages = Vec::new();
         for file in std::fs::read_dir(self.inbox.path())? {
             let file = file?.path();
@@ -84,7 +84,7 @@ impl Reader {
     }
 
     /// Waits for the message with this subject and recipient.
-    pub(super) async fn open(&self, subject: &str, recipient: &str) -> anyhow::Result<Urls> {
+    pub(crate) async fn open(&self, subject: &str, recipient: &str) -> anyhow::Result<Urls> {
         let html = eventually(&format!("{subject} reaches {recipient}"), PATIENCE, async || {
             for bytes in self.received()? {
                 // A file is empty until the simulator has written it.
@@ -107,7 +107,7 @@ impl Reader {
         Ok(Urls { links: values("href=\""), pixels: values("src=\"") })
     }
 
-    pub(super) async fn ask(
+    pub(crate) async fn ask(
         &self,
         method: Method,
         url: &str,
@@ -118,7 +118,7 @@ impl Reader {
     }
 
     /// Gets `url` as a browser. Returns the status, and the target after it: "302 https://...".
-    pub(super) async fn follow(&self, url: &str) -> anyhow::Result<String> {
+    pub(crate) async fn follow(&self, url: &str) -> anyhow::Result<String> {
         let answer = self.ask(Method::GET, url, BROWSER).await?;
         let status = answer.status().as_u16();
         Ok(match answer.headers().get(LOCATION) {
@@ -128,7 +128,7 @@ impl Reader {
     }
 
     /// Follows `url` until the answer is `expected`.
-    pub(super) async fn gets(&self, url: &str, expected: &str) -> anyhow::Result<()> {
+    pub(crate) async fn gets(&self, url: &str, expected: &str) -> anyhow::Result<()> {
         eventually(&format!("{url} answers {expected}"), PATIENCE, async || {
             let answer = self.follow(url).await;
             Ok(answer.is_ok_and(|answer| answer == expected).then_some(()))
