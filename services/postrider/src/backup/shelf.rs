@@ -15,6 +15,8 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use model::{ByteSize, Timestamp};
 
+use crate::local::disk::Space;
+
 /// The name of a backup, as a format for its time in UTC.
 const NAME: &str = "postrider-%Y-%m-%dT%H-%M-%SZ.backup";
 /// The name of a backup until it is complete.
@@ -108,9 +110,8 @@ impl Shelf {
                 "backup.max_bytes ({limit}) has no room for this backup beside the last one; raise it, or lower message_log.retention"
             )));
         }
-        let disk = rustix::fs::fstatvfs(&self.file)?;
-        let reserve = MAX_RESERVE.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
-        let is_full = disk.f_bavail.saturating_mul(disk.f_frsize) < reserve + bytes;
+        let Space { free, total } = Space::of(&self.directory)?;
+        let is_full = free < MAX_RESERVE.min(total / 20) + bytes;
         Ok(is_full.then(|| {
             "the disk is nearly full; free some space, or move backup.directory".to_owned()
         }))

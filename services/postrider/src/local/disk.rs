@@ -1,4 +1,4 @@
-//! The directories of the servers: their permissions, the storage of a nats-server, and the limits of the streams and of the log.
+//! The directories of the servers: their permissions, their free space, the storage of a nats-server, and the limits of the streams and of the log.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -11,6 +11,23 @@ use crate::config::{MIN_LOG_BYTES, RawNats};
 
 /// The smallest useful storage of a nats-server, in bytes.
 const MIN_STORAGE: u64 = 64 << 20;
+
+/// The bytes of a disk.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Space {
+    /// Without those that are reserved for root.
+    pub(crate) free: u64,
+    pub(crate) total: u64,
+}
+
+impl Space {
+    /// Reads that of the disk which has `path`.
+    pub(crate) fn of(path: &Path) -> std::io::Result<Self> {
+        let disk = rustix::fs::statvfs(path)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        Ok(Self { free: bytes(disk.f_bavail), total: bytes(disk.f_blocks) })
+    }
+}
 
 /// Creates `dir` if needed, with mode 0700 because it holds mail and passwords. Returns its canonical path.
 pub(crate) fn private(dir: &Path) -> anyhow::Result<PathBuf> {
@@ -34,10 +51,9 @@ fn set_mode(path: &Path, mode: u32) -> anyhow::Result<()> {
 
 /// The storage limit for `dir`: three quarters of the free space and of the space that `dir` already uses.
 pub(crate) fn max_file(dir: &Path) -> anyhow::Result<ByteSize> {
-    let disk = rustix::fs::statvfs(dir)
-        .with_context(|| format!("read the free space of {}", dir.display()))?;
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let room = free.saturating_add(occupied(dir)) / 4 * 3;
+    let space =
+        Space::of(dir).with_context(|| format!("read the free space of {}", dir.display()))?;
+    let room = space.free.saturating_add(occupied(dir)) / 4 * 3;
     if room < MIN_STORAGE {
         bail!(
             "{} has room for {} MiB, and a nats-server needs {}: free some space, or choose a directory on a larger disk",

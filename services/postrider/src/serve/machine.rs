@@ -17,6 +17,7 @@ use x509_parser::pem::Pem;
 
 use super::deps::host_name;
 use crate::config::Config;
+use crate::local::disk::Space;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A disk with this many free bytes has enough, however large it is.
@@ -41,13 +42,6 @@ pub(crate) struct Machine {
     /// Set if the process runs ingest.
     ingest: Option<ingest::config::Config>,
     trusted_roots: Vec<PathBuf>,
-}
-
-/// The bytes of a disk.
-#[derive(Debug, Clone, Copy)]
-struct Space {
-    free: u64,
-    total: u64,
 }
 
 impl Machine {
@@ -94,9 +88,7 @@ impl Machine {
     fn disks(&self) -> Vec<(String, Space)> {
         let mut devices = HashSet::new();
         let disks = self.disks.iter().filter_map(|path| {
-            let (device, disk) = (path.metadata().ok()?.dev(), rustix::fs::statvfs(path).ok()?);
-            let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-            let space = Space { free: bytes(disk.f_bavail), total: bytes(disk.f_blocks) };
+            let (device, space) = (path.metadata().ok()?.dev(), Space::of(path).ok()?);
             devices.insert(device).then(|| (path.display().to_string(), space))
         });
         disks.collect()
