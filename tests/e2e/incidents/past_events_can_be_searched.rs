@@ -38,7 +38,8 @@ async fn past_events_can_be_searched() -> anyhow::Result<()> {
     }
     let hint = format!("postrider events --since 7d --id {id}");
     is_refused(&admin, &["status", id, "--tenant", "globex"], &hint).await?;
-    is_refused(&admin, &["cancel", id], "this is the admin key").await?;
+    is_refused(&admin, &["cancel", id], "name the tenant").await?;
+    is_refused(&admin, &["cancel", "--tenant", "acme"], "add --all").await?;
     cluster.finish().await
 }
 

@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use api::v1::{CancelRequest, CancelResponse, CancelSelectedRequest};
+use api::v1::{CancelRequest, CancelResponse, CancelSelectedRequest, Selection};
 use clap::Args;
 
 use crate::client::args::selection::SelectionArgs;
 use crate::client::{ApiClient, CommonArgs};
-use crate::print::{plural, print};
+use crate::print::{plural, print, refused};
 
 /// Flags of `cancel`.
 #[derive(Debug, Args)]
@@ -19,6 +19,10 @@ pub struct CancelArgs {
     )]
     id: Option<String>,
 
+    /// All waiting mail of the tenant that --tenant names.
+    #[arg(long, conflicts_with_all = ["id", "campaign", "domain", "class"])]
+    all: bool,
+
     #[command(flatten)]
     selection: SelectionArgs,
 
@@ -28,17 +32,25 @@ pub struct CancelArgs {
 
 /// Requests the cancellation. Exit codes: 0 requested, 2 unknown, 75 try again later.
 pub(crate) async fn run(args: &CancelArgs) -> anyhow::Result<ExitCode> {
+    let selection = args.selection.selection("");
     if let Some(id) = &args.id {
-        let request = CancelRequest { id: id.clone(), tenant: args.selection.selection("").tenant };
+        let request = CancelRequest { id: id.clone(), tenant: selection.tenant };
         let call = async |client: &ApiClient| client.messages().cancel(request).await;
         return args.common.ask(call, show_jobs).await;
     }
-    let request = CancelSelectedRequest {
-        selection: Some(args.selection.selection("")),
-        ..CancelSelectedRequest::default()
-    };
+    if is_whole_tenant(&selection) && !args.all {
+        let problem = "give an id, --campaign, --domain or --class; to cancel all waiting mail of the tenant, add --all";
+        return Err(refused(problem));
+    }
+    let request =
+        CancelSelectedRequest { selection: Some(selection), ..CancelSelectedRequest::default() };
     let call = async |client: &ApiClient| client.operations().cancel_selected(request).await;
     args.common.ask(call, |response| print(to_text(response.cancelling))).await
+}
+
+/// Whether it names nothing but a tenant. That is what is left of `cancel $ID --tenant acme` if the variable is empty.
+fn is_whole_tenant(selection: &Selection) -> bool {
+    *selection == Selection { tenant: selection.tenant.clone(), ..Selection::default() }
 }
 
 fn show_jobs(response: &CancelResponse) -> anyhow::Result<()> {
