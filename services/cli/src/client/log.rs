@@ -21,10 +21,10 @@ use crate::print::{Cell, Column, Page, Table, local_time, print, print_stderr};
 const DEFAULT_LIMIT: usize = 50;
 const MAX_PAGE_SIZE: usize = 1000;
 #[rustfmt::skip]
-const CSV_HEADER: [&str; 24] = [
+const CSV_HEADER: [&str; 25] = [
     "accepted_at", "recipient", "state", "state_at", "from", "subject", "campaign", "list", "tags", "class", "bounce_class",
     "reply", "provider", "source", "attempt", "complained", "unsubscribed", "opens", "clicks", "api_key", "size_bytes",
-    "header_message_id", "message_id", "job_id",
+    "header_message_id", "message_id", "job_id", "tenant",
 ];
 
 /// Flags of `log`.
@@ -299,5 +299,6 @@ fn csv_line(entry: &LogEntry) -> [String; CSV_HEADER.len()] {
         message.header_message_id,
         entry.message_id.clone(),
         entry.job_id.clone(),
+        entry.tenant.clone(),
     ]
 }
