@@ -29,7 +29,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Protect the reputation", &["reputation", "guard", "blocklist"]),
     ("Manage senders and recipients", &["domain", "suppression", "tenant", "key", "apply"]),
-    ("Protect data", &["user", "erase", "audit", "whoami"]),
+    ("Control access and protect data", &["user", "erase", "audit", "whoami"]),
     ("Choose where mail leaves from", &["relay", "source", "pool"]),
 ];
 

@@ -19,7 +19,7 @@ const SCOPES: [(Scope, &str); 10] = [
     (Scope::Keys, "Create and revoke API keys."),
     (Scope::Content, "Read the content of messages, and choose whether it is kept."),
     (Scope::Erase, "Erase recipients."),
-    (Scope::Support, "Only cancel, retry or repeat a message, and lift suppressions."),
+    (Scope::Support, "Only cancel, retry or resend a message, and lift suppressions."),
     (Scope::Preview, "Only read the content of messages."),
     (Scope::People, "Grant and remove roles."),
 ];

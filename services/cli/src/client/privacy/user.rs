@@ -72,7 +72,7 @@ enum UserCommand {
 pub(crate) enum RoleArg {
     /// Sees messages, statistics and settings.
     Viewer,
-    /// Also reads content, lifts suppressions, and cancels or repeats a message.
+    /// Also reads content, lifts suppressions, and cancels, retries or resends a message.
     Support,
     /// May do everything in the tenant, and grants roles in it.
     Owner,

@@ -6,6 +6,7 @@ use api::json::short;
 use api::v1::{Caller, Role, WhoAmIRequest};
 use clap::Args;
 
+use super::user::role_name;
 use crate::client::{ApiClient, CommonArgs};
 use crate::print::{local_time, print};
 
@@ -29,10 +30,7 @@ fn to_text(caller: &Caller) -> String {
         Role::Unspecified => {}
         Role::Operator => return format!("{name}; role operator"),
         role => {
-            return format!(
-                "{name} of tenant {tenant}; role {}",
-                short(role.as_str_name(), "ROLE_")
-            );
+            return format!("{name} of tenant {tenant}; role {}", role_name(role));
         }
     }
     if caller.is_admin {
