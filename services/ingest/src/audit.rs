@@ -126,6 +126,7 @@ async fn record_login(
     let mut answer = next.run(request).await;
     if let (Some(key), Some(method)) = (answer.extensions_mut().remove::<KnownKey>(), method) {
         let (request, result) = (RequestBytes::default(), Some(Code::Ok));
+        // A call is recorded when it is dropped.
         drop(OpenCall { trail, key, method, recording, client, forwarded_for, request, result });
     }
     answer

@@ -24,8 +24,8 @@ const NOTABLE_SHARE: f64 = 0.01;
 /// The usage of the storage from which tenants are counted.
 const COUNTED_FROM: f64 = 0.4;
 /// The usages from which a large tenant's mail is refused. Events may then still grow by a quarter of the storage.
-const MAX_USAGE_FOR_BULK: f64 = 0.5;
-const MAX_USAGE: f64 = 0.55;
+const BULK_REFUSED_FROM: f64 = 0.5;
+const ALL_REFUSED_FROM: f64 = 0.55;
 /// A pause is at least this many times as long as the count before it.
 const PAUSE_FACTOR: u32 = 10;
 
@@ -52,8 +52,8 @@ impl LargeTenants {
     /// Returns a refusal if the storage that is left is kept for other tenants.
     pub(crate) fn check(&self, tenant: &Tenant, class: Class) -> Result<(), Refusal> {
         let max_usage = match class {
-            Class::Transactional => MAX_USAGE,
-            Class::Bulk => MAX_USAGE_FOR_BULK,
+            Class::Transactional => ALL_REFUSED_FROM,
+            Class::Bulk => BULK_REFUSED_FROM,
         };
         let known = self.0.read();
         if known.usage < max_usage || !known.large.contains(tenant) {
