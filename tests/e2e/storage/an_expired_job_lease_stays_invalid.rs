@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use model::{Class, Domain, JobId};
 use queue::{PulledMessage, Puller, Queue, Settings, Stage};
-use tests::{PATIENCE, Setup};
+use tests::{Cluster, PATIENCE, Setup};
 use tokio::time::{Instant, timeout};
 
 use crate::PROGRAM;
@@ -19,13 +19,7 @@ const ACK_WAIT: Duration = Duration::from_secs(3);
 
 #[tokio::test]
 async fn an_expired_job_lease_stays_invalid() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
-        .configured(|config| config.nats.ack_wait = format!("{}s", ACK_WAIT.as_secs()));
-    let cluster = setup.start_with(0).await?;
-    let queue =
-        Queue::connect(Settings { ack_wait: ACK_WAIT, ..broker::settings(cluster.nats_url()?) })
-            .await?;
+    let (cluster, queue) = start(ACK_WAIT).await?;
     let (class, domain) = (Class::Bulk, "gmail.example".parse::<Domain>()?);
     let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
     let payload = Bytes::from_static(b"a job");
@@ -52,13 +46,7 @@ async fn an_expired_job_lease_stays_invalid() -> anyhow::Result<()> {
 /// Under overload, renewals are late. The worker then waits for them, and keeps its jobs.
 #[tokio::test]
 async fn a_late_job_lease_is_waited_for() -> anyhow::Result<()> {
-    let ack_wait = Duration::from_secs(18);
-    let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
-        .configured(|config| config.nats.ack_wait = format!("{}s", ack_wait.as_secs()));
-    let cluster = setup.start_with(0).await?;
-    let url = cluster.nats_url()?;
-    let queue = Queue::connect(Settings { ack_wait, ..broker::settings(url) }).await?;
+    let (cluster, queue) = start(Duration::from_secs(18)).await?;
     let (class, domain) = (Class::Bulk, "gmail.example".parse::<Domain>()?);
     let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
     let (publisher, payload) = (queue.publisher(), Bytes::from_static(b"a job"));
@@ -81,13 +69,7 @@ async fn a_late_job_lease_is_waited_for() -> anyhow::Result<()> {
 /// Leases are renewed every 2 s. The client waits 5 s for the silent stream's reply.
 #[tokio::test]
 async fn a_silent_stream_delays_no_other_renewal() -> anyhow::Result<()> {
-    let ack_wait = Duration::from_secs(6);
-    let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
-        .configured(|config| config.nats.ack_wait = format!("{}s", ack_wait.as_secs()));
-    let cluster = setup.start_with(0).await?;
-    let url = cluster.nats_url()?;
-    let queue = Queue::connect(Settings { ack_wait, ..broker::settings(url) }).await?;
+    let (cluster, queue) = start(Duration::from_secs(6)).await?;
     let domain = "gmail.example".parse::<Domain>()?;
     let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
     let (leases, heartbeat) = queue.job_leases();
@@ -99,7 +81,8 @@ async fn a_silent_stream_delays_no_other_renewal() -> anyhow::Result<()> {
     };
     let _silent = lease_in(Class::Bulk).await?;
     let _other = lease_in(Class::Transactional).await?;
-    let mut acks = broker::silence(url, &lane.stream(Class::Bulk, Stage::Ready)).await?;
+    let mut acks =
+        broker::silence(cluster.nats_url()?, &lane.stream(Class::Bulk, Stage::Ready)).await?;
 
     let other = lane.stream(Class::Transactional, Stage::Ready);
     let renewed_in_time = async {
@@ -119,6 +102,17 @@ async fn a_silent_stream_delays_no_other_renewal() -> anyhow::Result<()> {
         renewed = timeout(PATIENCE, renewed_in_time) => renewed.context("every renewal was late")??,
     }
     cluster.finish().await
+}
+
+/// A cluster without workers, and a connection to its queue.
+async fn start(ack_wait: Duration) -> anyhow::Result<(Cluster, Queue)> {
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .configured(|config| config.nats.ack_wait = format!("{}s", ack_wait.as_secs()));
+    let cluster = setup.start_with(0).await?;
+    let queue =
+        Queue::connect(Settings { ack_wait, ..broker::settings(cluster.nats_url()?) }).await?;
+    Ok((cluster, queue))
 }
 
 /// Pulls the only job, and returns its lease.
