@@ -1,7 +1,7 @@
 //! Adds up the counts.
 
 pub(crate) mod campaign;
-mod counts;
+pub(crate) mod counts;
 mod days;
 
 use jiff::tz::TimeZone;
@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use model::{Provider, Tenant};
 use tokio_postgres::{IsolationLevel, Row, Transaction};
 
-pub use self::counts::Counts;
+use self::counts::Counts;
 use self::days::{Days, same_date_in_utc};
 use crate::filter::Conditions;
 use crate::mail::Columns;

@@ -1,4 +1,4 @@
-//! The numbers of one group, added up from its measures.
+//! The numbers of one group, as they are added up from the rows of `counts`.
 
 use std::collections::BTreeMap;
 
