@@ -29,9 +29,7 @@ fn to_text(caller: &Caller) -> String {
     match caller.role() {
         Role::Unspecified => {}
         Role::Operator => return format!("{name}; role operator"),
-        role => {
-            return format!("{name} of tenant {tenant}; role {}", role_name(role));
-        }
+        role => return format!("{name} of tenant {tenant}; role {}", role_name(role)),
     }
     if caller.is_admin {
         return format!("admin key {name}");
