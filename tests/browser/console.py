@@ -1,5 +1,6 @@
 """Uses the console in Chromium, as a person would and as an attacker would. `make browser-test` runs it."""
 
+import base64
 import csv
 import http.server
 import re
@@ -247,6 +248,8 @@ def suspend_and_resume(ann):
     ann.reloads_until("a wrong link")
     ann.sees("Why it waits")
     ann.check_accessibility()
+    ann.open("/messages?q=" + held)
+    eventually("the list says why it waits", lambda: ann.page.reload() and ann.page.get_by_role("cell", name="Suspended").count())
     assert not ledger(held)
     ann.follow("Queue")
     ann.follow("Review")
@@ -308,7 +311,8 @@ def hostile_mail_loads_nothing(admin, trap):
       <script>document.body.remove(); fetch("{url}/fetch")</script><iframe src={url}/frame></iframe><object data={url}/object></object>
       <iframe srcdoc="&lt;link rel=preconnect href={url}&gt;"></iframe><video src={url}/video poster={url}/poster></video>
       <svg><image href={url}/svg /></svg><form action={url}/form><button>Send</button></form>"""
-    message = send("ann@gmail.example", "Hostile", html=html)
+    attachment = {"filename": 'März "1".html', "content_type": "text/html", "content": base64.b64encode(html.encode()).decode()}
+    message = send("ann@gmail.example", "Hostile", html=html, attachments=[attachment])
     # The browser reports what it blocks here, so this window's reports are no faults.
     page = admin.page.context.new_page()
     before = trap.connections
@@ -319,6 +323,9 @@ def hostile_mail_loads_nothing(admin, trap):
     expect(mail.get_by_text("Harmless")).to_have_css("color", "rgb(0, 128, 0)")
     mail.get_by_text("Send").click(no_wait_after=True)
     expect(mail.get_by_text("Harmless")).to_be_visible()
+    with page.expect_download() as download:
+        page.get_by_role("link", name=attachment["filename"]).click()
+    assert download.value.suggested_filename.startswith("März") and download.value.path().read_text().splitlines() == html.splitlines()
     page.wait_for_load_state("networkidle")
     assert trap.connections == before, f"the mail made {trap.connections - before} connections"
     # The control: without the console, the same mail does load.

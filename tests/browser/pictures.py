@@ -5,13 +5,20 @@ Usage: pictures.py [DIRECTORY]
 With a directory, it also gets a picture of every page: light, dark, and on a phone.
 """
 
+import email
+import email.policy
 import glob
+import os
 import random
+import re
 import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
+from http.client import HTTPConnection
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from playwright.sync_api import sync_playwright
 
@@ -26,6 +33,7 @@ SUBJECTS = ["Your receipt for order {}", "Order {} is on its way", "Reset your p
 CAMPAIGNS = {"winter-sale": ("The winter sale starts today", [0, 1]), "newsletter-51": ("What is new this week", [7]), "gift-guide": ("Ten gifts under 50 euros", [14, 21])}
 HTML = """<body style="margin:0;padding:40px;background:#f4f4f5;font:15px/1.6 sans-serif"><div style="max-width:480px;margin:auto;padding:32px;background:#fff;border-radius:12px">
 <h2>Thank you, Ann</h2><p>We have received your order, and will ship it tomorrow.</p><p><a href="https://shop.example/orders">See your order</a></p></div>"""
+SALE = """<p><a href="https://shop.example/sale">The sale</a> <a href="https://shop.example/sale/boots?from=newsletter">Boots</a> <a href="https://shop.example/stores">Stores</a></p>"""
 
 # The charts need a month, and the trial is a minute old. So today's counts are copied to earlier days, in varying amounts, and get opens and clicks.
 HISTORY = """
@@ -60,7 +68,8 @@ def send_samples():
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda one: send(one[0], one[1], **one[2]), mail))
     eventually("the mail was tried", lambda: call("GET /v1/statistics")["total"]["queued"] == 0 and ledger(mail[-1][0]))
-    waiting = send("full@yahoo.example", "Your receipt for order 48412", html=HTML, tags={"order": "48412"})
+    invoice = {"filename": "Invoice 48412.pdf", "content_type": "application/pdf", "content": "JVBERi0xLjcK" * 2000}
+    waiting = send("full@yahoo.example", "Your receipt for order 48412", html=HTML, attachments=[invoice], tags={"order": "48412"})
     eventually("the message waits", lambda: ledger("full@yahoo.example"))
     call("PUT /v1/warm-ups/default", {"first_stage": 6}, ADMIN_KEY)
     send("ann@gmail.example", "Welcome to the shop")
@@ -74,6 +83,57 @@ def add_history():
     psql = shutil.which("psql") or sorted(glob.glob("/usr/lib/postgresql/*/bin/psql"))[-1]
     socket = next(DIRECTORY.rglob(".s.PGSQL.5432")).parent
     subprocess.run([psql, "--quiet", "--host", socket, "--username", "postrider", "postgres", "--command", HISTORY.format(days=values)], check=True)
+
+
+def send_campaign(name, subject, recipients, **more):
+    message = {"from": "news@shop.example", "subject": subject, "html": SALE, "campaign": name, "class": "bulk", **more}
+    call("POST /v1/messages", {**message, "personalizations": [{"to": to} for to in recipients]})
+
+
+def add_campaigns():
+    """One that is read, one that the guard pauses, and one for next week."""
+    people = [f"{random.choice(NAMES)}.{number}@{random.choice(DOMAINS)}" for number in range(1000, 1460)]
+    send_campaign("spring-sale", "Spring starts here", people[:120] + ["full+1@yahoo.example", "bounce+1@gmail.example"])
+    send_campaign("old-list", "We miss you", people[120:320] + [f"bounce+{number}@gmail.example" for number in range(1000, 1060)])
+    eventually("the guard pauses the list", lambda: call("GET /v1/suspensions")["suspensions"])
+    send_campaign("old-list", "We miss you", people[320:420])
+    send_campaign("new-year", "Happy new year", people[420:], send_at=(datetime.now(timezone.utc) + timedelta(days=5)).isoformat())
+
+
+def read_campaign():
+    """Opens the simulator's mail, and follows some of its links."""
+    for file in Path(os.environ["INBOX"]).glob("*.eml"):
+        mail = email.message_from_bytes(file.read_bytes(), policy=email.policy.default)
+        if mail["Subject"] == "Spring starts here" and random.random() < 0.45:
+            html = mail.get_body(["html"]).get_content()
+            link = random.choices([*re.findall('href="(.*?)"', html)[:3], None], [5, 3, 1, 12])[0]
+            for url in map(urlsplit, filter(None, [*re.findall('src="(.*?)"', html), link])):
+                connection = HTTPConnection(url.netloc)
+                connection.request("GET", url.path, headers={"User-Agent": "Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0"})
+                connection.getresponse().read()
+
+
+def take_all(page, waiting, directory):
+    add_campaigns()
+    for name, role in [("olga", "owner"), ("sam", "support"), ("vera", "viewer")]:
+        call(f"PUT /v1/users/{name}@shop.example", {"tenant": "default", "role": role}, ADMIN_KEY)
+    dead = call("GET /v1/log?statuses=bounced&bounce_class=invalid_recipient")["entries"][0]
+    before_reading = {
+        "login": "/login",
+        "login-link": "/login/link/token",
+        "search": "/messages?q=ann",
+        "bounce": f"/messages/{dead['job_id']}",
+        "paused": "/campaign?name=old-list",
+        "scheduled": "/campaign?name=new-year",
+        "suspended": "/queue/suspended?owner=default&campaign=old-list",
+    }
+    for paths in [before_reading, pages(waiting, dead["recipient"].replace("+", "%2B"), "spring-sale", "news.example", "shop")]:
+        for name, path in paths.items():
+            for look in LOOKS:
+                take(page, path, look, directory / f"{name}-{look}.png", full_page=True)
+        # Clicks right after a delivery would count as those of machines.
+        if paths is before_reading:
+            read_campaign()
 
 
 def take(page, path, look, file, full_page=False):
@@ -96,10 +156,7 @@ def main():
         take(page, "/", "light", IMAGES / "console.png")
         take(page, f"/messages/{waiting}", "dark", IMAGES / "console-message.png")
         for directory in sys.argv[1:]:
-            dead = call("GET /v1/log?statuses=bounced&bounce_class=invalid_recipient")["entries"][0]["recipient"]
-            for name, path in pages(waiting, dead.replace("+", "%2B"), "winter-sale", "news.example", "shop").items():
-                for look in LOOKS:
-                    take(page, path, look, Path(directory) / f"{name}-{look}.png", full_page=True)
+            take_all(page, waiting, Path(directory))
 
 
 if __name__ == "__main__":
