@@ -49,7 +49,7 @@ pub struct RawConfig {
     /// The most jobs that this worker has in progress, over all lanes: 100 to 100,000.
     pub window: usize,
     /// The most memory for the jobs in progress, over all lanes: at least 8MiB. Shared bodies are loaded right
-    /// before they are sent, and may use the same amount again.
+    /// before they are sent, and may use the same amount again; those of one tenant, two thirds of it.
     pub window_bytes: String,
     /// Delays before the second, third, ... attempt. The last delay repeats until the message expires. If a delay is
     /// shorter than twice `nats.ack_wait` and the worker dies at that moment, the message may be sent twice.

@@ -1,15 +1,16 @@
 //! Holds shared bodies while they are sent. Each body is in memory once, for any number of sessions. The memory for
-//! all large ones is limited.
+//! all large ones is limited, and no tenant gets all of it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::Tenant;
 use parking_lot::Mutex;
 use queue::QueueError;
 use tokio::sync::{Mutex as AsyncMutex, OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// One permit of the semaphore, in bytes.
 const KIB: usize = 1024;
@@ -19,13 +20,31 @@ const SMALL_BYTES: u64 = 256 << 10;
 /// How long a session waits for memory, or for another session that reads the same body. Shorter
 /// than a server's command timeout.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+/// If a tenant has got no memory for this long, its bodies are stuck at slow servers. Then no session waits for them,
+/// because it would keep its connection from other mail.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
 
 /// Reads bodies that are kept outside their jobs.
 #[derive(Debug)]
 pub(crate) struct Bodies {
     memory: Arc<Semaphore>,
     kib: usize,
+    shares: Mutex<HashMap<Tenant, Weak<Share>>>,
     in_memory: Mutex<HashMap<String, Arc<Entry>>>,
+}
+
+/// The part of the memory that one tenant may use.
+#[derive(Debug)]
+struct Share {
+    memory: Arc<Semaphore>,
+    granted_at: Mutex<Instant>,
+}
+
+/// The memory of one body: in its tenant's share, and in the whole.
+#[derive(Debug)]
+struct Reserved {
+    _share: Arc<Share>,
+    _permits: [OwnedSemaphorePermit; 2],
 }
 
 /// A body, cached while any session uses it. The first session reads it, and the others wait.
@@ -35,7 +54,7 @@ type Entry = AsyncMutex<Weak<LoadedBody>>;
 #[derive(Debug)]
 struct LoadedBody {
     bytes: Bytes,
-    _memory: Option<OwnedSemaphorePermit>,
+    _memory: Option<Reserved>,
 }
 
 /// A reference to a body that can back a `Bytes`.
@@ -65,16 +84,22 @@ pub(crate) enum BodyError {
 }
 
 impl Bodies {
-    /// Limits all large bodies together to `bytes`. A larger body is loaded alone.
+    /// Limits all large bodies together to `bytes`, and those of a tenant to two thirds. A larger body is loaded alone.
     pub(crate) fn new(bytes: u64) -> Self {
         let kib = usize::try_from(bytes).unwrap_or(usize::MAX) / KIB;
         let kib = kib.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
-        Self { memory: Arc::new(Semaphore::new(kib)), kib, in_memory: Mutex::default() }
+        Self {
+            memory: Arc::new(Semaphore::new(kib)),
+            kib,
+            shares: Mutex::default(),
+            in_memory: Mutex::default(),
+        }
     }
 
-    /// The body `name`, of `size` bytes. Awaits `read` only if the body is not in memory.
+    /// The body `name` of `tenant`, of `size` bytes. Awaits `read` only if the body is not in memory.
     pub(crate) async fn get(
         &self,
+        tenant: &Tenant,
         name: &str,
         size: u64,
         read: impl Future<Output = Result<Bytes, BodyError>>,
@@ -86,20 +111,45 @@ impl Bodies {
         if let Some(loaded) = body.upgrade() {
             return Ok(Bytes::from_owner(BodyRef(loaded)));
         }
-        let memory = match size <= SMALL_BYTES {
-            true => None,
-            false => Some(self.reserve(size).await?),
+        let memory = match is_large(size) {
+            true => Some(self.reserve(tenant, size).await.ok_or(BodyError::NoMemory)?),
+            false => None,
         };
         let loaded = Arc::new(LoadedBody { bytes: read.await?, _memory: memory });
         *body = Arc::downgrade(&loaded);
         Ok(Bytes::from_owner(BodyRef(loaded)))
     }
 
-    async fn reserve(&self, size: u64) -> Result<OwnedSemaphorePermit, BodyError> {
+    /// Waits for the tenant's share first. So a tenant that has used it up stands in nobody's way.
+    async fn reserve(&self, tenant: &Tenant, size: u64) -> Option<Reserved> {
         let kib = usize::try_from(size).unwrap_or(usize::MAX).div_ceil(KIB);
-        let kib = u32::try_from(kib.clamp(1, self.kib)).unwrap_or(u32::MAX);
-        let memory = timeout(WAIT_TIMEOUT, Arc::clone(&self.memory).acquire_many_owned(kib)).await;
-        memory.ok().and_then(Result::ok).ok_or(BodyError::NoMemory)
+        let acquire = |memory: &Arc<Semaphore>, most: usize| {
+            Arc::clone(memory).acquire_many_owned(u32::try_from(kib.min(most)).unwrap_or(u32::MAX))
+        };
+        let share = self.share(tenant);
+        let stuck_at = *share.granted_at.lock() + STUCK_AFTER;
+        let own =
+            timeout_at(stuck_at, acquire(&share.memory, self.share_kib())).await.ok()?.ok()?;
+        *share.granted_at.lock() = Instant::now();
+        let whole = timeout(WAIT_TIMEOUT, acquire(&self.memory, self.kib)).await.ok()?.ok()?;
+        Some(Reserved { _share: share, _permits: [own, whole] })
+    }
+
+    /// By default, the third that is left has room for a message of the largest size.
+    fn share_kib(&self) -> usize {
+        self.kib - self.kib / 3
+    }
+
+    /// Finds or creates the share of `tenant`. Removes unused shares.
+    fn share(&self, tenant: &Tenant) -> Arc<Share> {
+        let mut shares = self.shares.lock();
+        shares.retain(|_, share| share.strong_count() > 0);
+        shares.get(tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let memory = Arc::new(Semaphore::new(self.share_kib()));
+            let share = Arc::new(Share { memory, granted_at: Mutex::new(Instant::now()) });
+            shares.insert(tenant.clone(), Arc::downgrade(&share));
+            share
+        })
     }
 
     /// Finds or creates the entry for `name`. Removes unused entries.
@@ -114,6 +164,11 @@ impl Bodies {
     }
 }
 
+/// Whether a body of this `size` counts against the memory limit.
+pub(crate) fn is_large(size: u64) -> bool {
+    size > SMALL_BYTES
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -123,6 +178,10 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
+
+    fn acme() -> Tenant {
+        "acme".parse().unwrap()
+    }
 
     fn body() -> Bytes {
         Bytes::from(vec![b'x'; MIB as usize])
@@ -136,42 +195,61 @@ mod tests {
             tokio::task::yield_now().await;
             Ok(body())
         };
-        let sending = join_all((0..100).map(|_| bodies.get("a", MIB, read()))).await;
+        let acme = acme();
+        let sending = join_all((0..100).map(|_| bodies.get(&acme, "a", MIB, read()))).await;
         assert!(sending.iter().all(|sent| sent.as_ref().unwrap().len() == MIB as usize));
         assert_eq!(reads.load(Ordering::Relaxed), 1);
         drop(sending);
-        bodies.get("a", MIB, read()).await.unwrap();
+        bodies.get(&acme, "a", MIB, read()).await.unwrap();
         assert_eq!(reads.load(Ordering::Relaxed), 2);
     }
 
     #[tokio::test(start_paused = true)]
     async fn bodies_stay_within_the_memory_limit() {
-        let bodies = Bodies::new(2 * MIB);
+        let bodies = Bodies::new(3 * MIB);
         let read = || async { Ok(body()) };
-        let first = bodies.get("a", MIB, read()).await.unwrap();
-        let _second = bodies.get("b", MIB, read()).await.unwrap();
-        let third = bodies.get("c", MIB, read()).await;
+        let first = bodies.get(&acme(), "a", MIB, read()).await.unwrap();
+        let _second = bodies.get(&acme(), "b", MIB, read()).await.unwrap();
+        let third = bodies.get(&acme(), "c", MIB, read()).await;
         assert!(matches!(third, Err(BodyError::NoMemory)));
+        let other = "other".parse().unwrap();
+        let of_other = bodies.get(&other, "e", MIB, read()).await.unwrap();
+        assert!(matches!(bodies.get(&other, "f", MIB, read()).await, Err(BodyError::NoMemory)));
         drop(first);
-        let third = bodies.get("c", MIB, read()).await.unwrap();
-        drop((third, _second));
+        let third = bodies.get(&acme(), "c", MIB, read()).await.unwrap();
+        drop((third, _second, of_other));
         // A body above the limit is loaded alone.
-        assert!(bodies.get("d", 100 * MIB, read()).await.is_ok());
+        assert!(bodies.get(&acme(), "d", 100 * MIB, read()).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_newsletter_does_not_wait_for_large_bodies() {
         let bodies = Bodies::new(MIB);
-        let _large = bodies.get("large", MIB, async { Ok(body()) }).await.unwrap();
-        let small = bodies.get("small", 50 << 10, async { Ok(body().slice(..50 << 10)) }).await;
+        let _large = bodies.get(&acme(), "large", MIB, async { Ok(body()) }).await.unwrap();
+        let small =
+            bodies.get(&acme(), "small", 50 << 10, async { Ok(body().slice(..50 << 10)) }).await;
         assert!(small.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_whose_bodies_are_stuck_holds_up_nobody() {
+        let (bodies, read) = (Bodies::new(3 * MIB), || async { Ok(body()) });
+        let (acme, other) = (acme(), "other".parse().unwrap());
+        let _stuck = bodies.get(&acme, "a", 2 * MIB, read()).await.unwrap();
+        let (next, of_other) = tokio::join!(
+            bodies.get(&acme, "b", MIB, read()),
+            timeout(STUCK_AFTER / 2, bodies.get(&other, "c", MIB, read()))
+        );
+        assert!(next.is_err() && matches!(of_other, Ok(Ok(_))));
+        let later = timeout(STUCK_AFTER / 2, bodies.get(&acme, "d", MIB, read())).await;
+        assert!(matches!(later, Ok(Err(BodyError::NoMemory))), "the session has waited");
     }
 
     #[tokio::test]
     async fn a_failed_read_is_not_cached() {
         let bodies = Bodies::new(MIB);
-        let failed = bodies.get("a", MIB, async { Err(BodyError::Corrupt) }).await;
+        let failed = bodies.get(&acme(), "a", MIB, async { Err(BodyError::Corrupt) }).await;
         assert!(failed.is_err());
-        assert!(bodies.get("a", MIB, async { Ok(body()) }).await.is_ok());
+        assert!(bodies.get(&acme(), "a", MIB, async { Ok(body()) }).await.is_ok());
     }
 }

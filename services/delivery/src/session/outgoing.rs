@@ -333,7 +333,7 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
         true => format!("{name}/{}", job.id),
         false => name.clone(),
     };
-    let stored = Box::pin(sender.bodies.get(&copy, job.body_size, read)).await;
+    let stored = Box::pin(sender.bodies.get(&job.tenant, &copy, job.body_size, read)).await;
     let detail = match stored {
         Ok(body) if job.has_own_copy() || matches_checksum(job, &body) => return Ok(body),
         Ok(_) => format!("body {name} does not match its checksum"),
