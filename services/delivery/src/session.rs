@@ -30,6 +30,7 @@ use self::standings::{SLOW_AFTER, watch_quit};
 use crate::connect::Connection;
 use crate::job::ActiveJob;
 use crate::judge::Disposition;
+use crate::message::bodies::is_large;
 use crate::site::claim::Claim;
 use crate::site::session_count::SessionState;
 use crate::site::{Site, Turn};
@@ -62,7 +63,7 @@ pub(crate) async fn run(sender: &Sender, site: &Site, opened: AdmittedConnection
     while let Some(outgoing) = session_loop.next_message().await {
         let is_last = session_loop.is_used_up();
         if !is_last {
-            session_loop.look_ahead().await;
+            session_loop.look_ahead(&outgoing).await;
         }
         session_loop.wait_for_completion_record().await;
         session_loop.wait_for_signature(&outgoing).await;
@@ -125,9 +126,10 @@ impl SessionLoop<'_> {
         self.sent >= slot.max_messages() || slot.is_wanted() || !slot.is_valid()
     }
 
-    /// Prepares the next message, so that its envelope can be pipelined.
-    async fn look_ahead(&mut self) {
-        if self.site.is_prompt() {
+    /// Prepares the next message, so that its envelope can be pipelined. Not behind a large one: sessions that hold
+    /// memory for bodies while they wait for more would block each other.
+    async fn look_ahead(&mut self, current: &Outgoing) {
+        if self.site.is_prompt() && !is_large(current.active.job.body_size) {
             let (encoding, permit) = (self.encoding(), &self.permit);
             self.following =
                 try_next_message(self.sender, self.site, encoding, &self.claim, permit).await;
