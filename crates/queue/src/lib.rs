@@ -45,6 +45,7 @@ pub use inspect::census::{Census, Place, Scope};
 pub use inspect::selected::IsSelected;
 pub use jobs::calendar::Calendar;
 pub use jobs::publish::Publisher;
+pub use jobs::publish::overdue::Extent;
 pub use jobs::publish::scheduled_batch::{Batching, ScheduledBatch};
 pub use jobs::publish::schedules::Due;
 pub use jobs::publish::waiting::PendingSchedule;

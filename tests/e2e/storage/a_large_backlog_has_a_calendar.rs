@@ -7,7 +7,7 @@ use async_nats::jetstream;
 use bytes::Bytes;
 use futures_util::future::{join, try_join_all};
 use model::{Class, Clock as _, Domain, JobId, SystemClock};
-use queue::{Batching, Due, Queue, Settings, Tag, Waitlist, WaitlistReader};
+use queue::{Batching, Due, Extent, Queue, Settings, Tag, Waitlist, WaitlistReader};
 use tests::{PATIENCE, Setup, eventually};
 use tokio::time::Instant;
 
@@ -31,9 +31,15 @@ async fn a_large_backlog_has_a_calendar() -> anyhow::Result<()> {
     };
     let due = async |text: &'static str| publisher.count_selected(&|job| job == text).await;
     let (now, later, filler) = (Due::from(after(0)), Due::from(after(3600)), "x".repeat(500 << 10));
-    for _ in 0..18 {
+    for _ in 0..30 {
         schedule(JobId::fresh(), &filler, later, Batching::Single).await?;
     }
+
+    // A start of ingest does not read this far.
+    let overdue = Due::from(SystemClock.now() - Duration::from_secs(7200));
+    schedule(JobId::fresh(), "overdue", overdue, Batching::Single).await?;
+    assert_eq!(publisher.republish_overdue(Extent::Beginning).await?, 0);
+    assert_eq!(publisher.republish_overdue(Extent::Whole).await?, 1);
 
     let batched = Vec::from_iter((0..=BATCHED).map(|_| JobId::fresh()));
     try_join_all(batched.iter().map(|job| schedule(*job, "batched", now, Batching::Allowed)))
@@ -64,7 +70,7 @@ async fn a_large_backlog_has_a_calendar() -> anyhow::Result<()> {
             Ok((due("batched").await? >= BATCHED && due("hastened").await? > 0).then_some(()))
         })
         .await?;
-        assert_eq!(publisher.count_selected(&|_| true).await?, BATCHED + 3);
+        assert_eq!(publisher.count_selected(&|_| true).await?, BATCHED + 4);
         no_ticket_outlasts_the_mail(url).await
     };
     let worker = || publisher.calendar(lane, CLASS).keep();

@@ -10,7 +10,7 @@ use access::refusal::{Reason, Refusal};
 use futures_util::future::join;
 use model::Class;
 use parking_lot::RwLock;
-use queue::{ClusterStatus, Publisher, Queue, SetupError};
+use queue::{ClusterStatus, Extent, Publisher, Queue, SetupError};
 use records::problems::{self, kinds};
 use runtime::{ServiceHealth, Shutdown};
 use telemetry::Gauge;
@@ -27,6 +27,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum delay before a scan for overdue schedules. It is longer than nats-server's own lag
 /// in firing them.
 const REPUBLISH_DELAY: Duration = Duration::from_secs(15);
+/// How often all schedules are scanned without a cause.
+const WHOLE_SCAN_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// The service names for gRPC health checks. The empty name means the whole server.
 const SERVICES: [&str; 3] = ["", "postrider.v1.Submission", "postrider.v1.Messages"];
@@ -252,20 +254,24 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, reporter: &Reporter) 
     readiness.update(&checked);
 }
 
-/// Republishes schedules that became due while the storage was full. Scans at startup, and whenever
-/// the storage has been full or unwritable.
+/// Republishes schedules that became due while the storage was full. At startup, scans only the beginning of each
+/// stream. Scans all whenever the storage has been full or unwritable, and once a day.
 pub(crate) async fn republish_overdue(publisher: Publisher, readiness: Readiness) {
+    // A schedule that has only just failed to fire is not overdue yet, so scan twice.
+    let (mut extent, mut scans_left) = (Extent::Beginning, 2);
     loop {
-        // A schedule that fires during a scan can hide others, so scan twice.
-        let (mut scans, mut pause) = (0, REPUBLISH_DELAY);
-        while scans < 2 {
+        let mut pause = REPUBLISH_DELAY;
+        while scans_left > 0 {
             // Also scan while the storage is nearly full: overdue schedules may be the cause.
             readiness.wait_for(&[State::Ready, State::FullForBulk, State::Full]).await;
             tokio::time::sleep(pause).await;
-            let (is_ready, began) = (readiness.get() != State::Full, Instant::now());
-            match publisher.republish_overdue().await {
+            let (is_full, began) = (readiness.get() == State::Full, Instant::now());
+            if is_full {
+                extent = Extent::Whole;
+            }
+            match publisher.republish_overdue(extent).await {
                 Ok(schedules) => {
-                    scans = if is_ready { scans + 1 } else { 0 };
+                    scans_left = if is_full { 2 } else { scans_left - 1 };
                     tracing::info!(schedules, "looked for overdue schedules");
                 }
                 Err(error) => {
@@ -275,7 +281,9 @@ pub(crate) async fn republish_overdue(publisher: Publisher, readiness: Readiness
             // With many schedules a scan is slow. Limit the load on nats-server.
             pause = REPUBLISH_DELAY.max(10 * began.elapsed());
         }
-        readiness.wait_for(&[State::Full, State::Unwritable]).await;
+        let full = readiness.wait_for(&[State::Full, State::Unwritable]);
+        let was_full = tokio::time::timeout(WHOLE_SCAN_INTERVAL, full).await.is_ok();
+        (extent, scans_left) = (Extent::Whole, if was_full { 2 } else { 1 });
     }
 }
 

@@ -7,14 +7,16 @@ use std::time::Duration;
 use async_nats::HeaderValue;
 use async_nats::header::{NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, NATS_SCHEDULE_TARGET};
 use async_nats::jetstream::message::StreamMessage;
-use futures_util::TryStreamExt as _;
+use futures_util::future::try_join_all;
 use model::{Class, Clock as _, SystemClock, Timestamp};
 
 use super::scheduled_batch;
-use super::schedules::{last, schedule_headers};
+use super::schedules::schedule_headers;
 use super::tickets::{Tickets, WAITLIST};
-use super::timers::{Timer, calendar_time, server_time};
+use super::timers::{SMALL_STREAM_BYTES, Timer, calendar_time, server_time};
 use crate::jobs::recall::due_message;
+use crate::lanes::lane::SCHEDULED;
+use crate::nats::browse::{PageSize, browse};
 use crate::nats::commit::{self, Entry};
 use crate::{Lane, Publisher, QueueError, Stage};
 
@@ -25,48 +27,74 @@ const CALENDAR_GRACE: Duration = Duration::from_secs(3600);
 /// nats-server times a republished schedule that is due within this time, even in a large stream. A search finds only so
 /// many before that time has come.
 const SOON: Duration = Duration::from_secs(10);
-/// How many schedules are checked at once.
+/// How many schedules are republished at once.
 const CONCURRENCY: usize = 16;
+const PAGE_SIZE: PageSize = PageSize { messages: 200, bytes: 1 << 20 };
+/// The size of [`Extent::Beginning`]. Processes learn a little late that a stream is no longer small.
+const BEGINNING_BYTES: u64 = SMALL_STREAM_BYTES * 3 / 2;
+
+/// How much of each stream a search reads, with the bodies in its jobs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    /// The oldest messages. A schedule that was given to nats-server's timer in a small stream is among them.
+    Beginning,
+    /// All messages.
+    Whole,
+}
 
 impl Publisher {
-    /// Republishes all overdue schedules, so that they fire, and returns their number. Use it only
-    /// after the storage was full: it checks all waiting jobs.
-    pub async fn republish_overdue(&self) -> Result<usize, QueueError> {
+    /// Republishes the overdue schedules within `extent`, so that they fire, and returns their number.
+    pub async fn republish_overdue(&self, extent: Extent) -> Result<usize, QueueError> {
         let mut republished = 0;
         for lane in self.lanes.lanes() {
             if lane.stages().contains(&Stage::Deferred) {
                 for class in Class::ALL {
-                    republished += self.republish_overdue_in(lane, class).await?;
+                    republished += self.republish_overdue_in(lane, class, extent).await?;
                 }
             }
         }
         Ok(republished)
     }
 
-    async fn republish_overdue_in(&self, lane: &Lane, class: Class) -> Result<usize, QueueError> {
-        let stream = &self.deferred_stream(lane, class).await?;
-        let now = SystemClock.now();
-        let subjects = stream.info_with_subjects(lane.schedules(class)).await;
-        let schedules = subjects.map_err(QueueError::from_request)?;
-        let schedules = schedules.map_err(QueueError::from_request);
-        let republishing = schedules.map_ok(|(subject, _)| async move {
-            let message = last(stream, &subject).await?;
-            let Some(overdue) = message.filter(|message| is_overdue(message, now)) else {
-                return Ok(0);
-            };
-            match self.republish(lane, class, overdue, now).await {
-                Err(error) if !error.is_transient() => {
-                    // Continue with the other schedules.
-                    tracing::warn!(subject, %error, "overdue schedule not republished, its mail stays in the queue");
-                    Ok(0)
-                }
-                stored => stored,
+    async fn republish_overdue_in(
+        &self,
+        lane: &Lane,
+        class: Class,
+        extent: Extent,
+    ) -> Result<usize, QueueError> {
+        let (name, now) = (lane.stream(class, Stage::Deferred), SystemClock.now());
+        let stream = self.jetstream.get_stream(&name).await.map_err(QueueError::from_request)?;
+        let last = stream.cached_info().state.last_sequence;
+        let (mut next, mut read_bytes, mut republished) = (Some(1), 0, 0);
+        while let Some(from) = next.filter(|from| *from <= last) {
+            // With a filter, nats-server would match all later subjects for each page.
+            let (mut page, rest) = browse(&self.jetstream, &name, ">", from, PAGE_SIZE).await?;
+            read_bytes += page.iter().map(|message| message.payload.len() as u64).sum::<u64>();
+            next = rest.filter(|_| extent == Extent::Whole || read_bytes < BEGINNING_BYTES);
+            page.retain(|it| it.subject.starts_with(SCHEDULED) && is_overdue(it, now));
+            for chunk in page.chunks(CONCURRENCY) {
+                let each = chunk.iter().map(|overdue| self.revive(lane, class, overdue, now));
+                republished += try_join_all(each).await?.iter().sum::<usize>();
             }
-        });
-        republishing
-            .try_buffer_unordered(CONCURRENCY)
-            .try_fold(0, |sum, republished| std::future::ready(Ok(sum + republished)))
-            .await
+        }
+        Ok(republished)
+    }
+
+    /// Makes an `overdue` schedule due. One that is refused for good does not end the search.
+    async fn revive(
+        &self,
+        lane: &Lane,
+        class: Class,
+        overdue: &StreamMessage,
+        now: Timestamp,
+    ) -> Result<usize, QueueError> {
+        match self.republish(lane, class, overdue.clone(), now).await {
+            Err(error) if !error.is_transient() => {
+                tracing::warn!(subject = %overdue.subject, %error, "overdue schedule not republished, its mail stays in the queue");
+                Ok(0)
+            }
+            stored => stored,
+        }
     }
 
     /// Makes a schedule due at `at`. Returns 1, or 0 if the schedule has fired or changed in the meantime.

@@ -17,7 +17,7 @@ pub(crate) const SLOT: Duration = Duration::from_secs(5);
 pub(crate) const CALENDAR_TIME: &str = "Postrider-Due";
 
 /// nats-server times new schedules while their stream is smaller than this. So no more can come due at once.
-const SMALL_STREAM_BYTES: u64 = 8 << 20;
+pub(super) const SMALL_STREAM_BYTES: u64 = 8 << 20;
 /// A process asks for the size of a small stream whenever it has added this much.
 const ASK_AFTER_BYTES: u64 = 256 << 10;
 /// How long a process believes that a stream is still large.
