@@ -33,6 +33,8 @@ const GROWTH_LIMIT: usize = 512 << 10;
 pub(crate) struct Personal {
     source: Arc<Source>,
     pub(super) template: Template,
+    /// The bytes that each default value adds to a copy, by its placeholder. To find them, it must be encoded.
+    default_sizes: HashMap<String, usize>,
     readers: HashMap<Address, Reader>,
 }
 
@@ -73,7 +75,12 @@ impl Personal {
                            Content-Disposition or ARC-Message-Signature";
             violations.add("parts.headers", problem);
         }
-        Self { source, template, readers: HashMap::new() }
+        let default_sizes = template.variables.iter().filter_map(|variable| {
+            let value = source.form.default_body_values.get(&variable.placeholder)?;
+            Some((variable.placeholder.clone(), variable.size(value)))
+        });
+        let default_sizes = default_sizes.collect();
+        Self { source, template, default_sizes, readers: HashMap::new() }
     }
 
     /// Adds the recipient with this `index` if its copy is valid. `labels` are those of the message. The error says what is
@@ -94,8 +101,11 @@ impl Personal {
         }
         let mut violations = Violations::default();
         let copy = OwnCopy::build(form, given, labels, variables, &mut violations);
-        let sizes =
-            variables.iter().zip(&copy.values).map(|(variable, value)| variable.size(value));
+        let sizes = variables.iter().zip(&copy.values).map(|(variable, value)| {
+            let is_default = !given.values.contains_key(&variable.placeholder);
+            let known = self.default_sizes.get(&variable.placeholder).filter(|_| is_default);
+            known.copied().unwrap_or_else(|| variable.size(value))
+        });
         let growth: usize = sizes.sum();
         let added_bytes = growth + copy.fields.len();
         if growth > GROWTH_LIMIT {

@@ -138,7 +138,11 @@ impl<'a> Filler<'a> {
             let problem = "contain a NUL character, which mail must not have; remove it";
             self.violations.add("values", problem);
         }
-        values.into_iter().map(|value| text_with_crlf(value).into()).collect()
+        let for_body = |(variable, value): (&Variable, &str)| {
+            let default = self.form.default_for(self.given, &variable.placeholder);
+            default.cloned().unwrap_or_else(|| text_with_crlf(value).into())
+        };
+        variables.iter().zip(values).map(for_body).collect()
     }
 
     /// Fills in the value of a header field, whose placeholders may be inside encoded words.

@@ -8,7 +8,7 @@ use api::v1::{HeaderField, MessageParts, Personalization, SubmitRequest};
 use bytes::Bytes;
 
 use crate::content::bulk::says_bulk;
-use crate::content::compose::{check_name, decoded};
+use crate::content::compose::{check_name, decoded, text_with_crlf};
 use crate::content::placeholders::Placeholders;
 use crate::content::raw::{end_of_header, fields, is_option};
 
@@ -25,6 +25,8 @@ pub(crate) struct Form {
     pub(super) personalizations: Vec<Personalization>,
     pub(super) placeholders: Placeholders,
     pub(super) default_values: BTreeMap<String, String>,
+    /// The same, with the line breaks of a body. All jobs share these bytes.
+    pub(super) default_body_values: BTreeMap<String, Bytes>,
     pub(super) unescaped: HashSet<String>,
     /// Whether the text or the HTML has a placeholder.
     pub(super) has_blanks: bool,
@@ -72,7 +74,10 @@ impl Form {
         let own_fields = personalizations.iter().flat_map(|one| &one.headers);
         let marks_bulk =
             |it: &HeaderField| says_bulk(format!("{}:{}", it.name, it.value).as_bytes());
+        let for_body =
+            |(name, value): (&String, &String)| (name.clone(), Bytes::from(text_with_crlf(value)));
         Some(Self {
+            default_body_values: request.default_values.iter().map(for_body).collect(),
             says_bulk: parts.headers.iter().chain(own_fields).any(marks_bulk),
             subject: subjects_differ.then(|| parts.subject.clone()),
             fields: take_fields(parts, &varying),
@@ -85,6 +90,13 @@ impl Form {
             varying,
             warning,
         })
+    }
+
+    /// The value of `placeholder` for the body of `given`, if that is the default.
+    pub(super) fn default_for(&self, given: &Personalization, placeholder: &str) -> Option<&Bytes> {
+        self.default_body_values
+            .get(placeholder)
+            .filter(|_| !given.values.contains_key(placeholder))
     }
 
     /// Whether List-Unsubscribe differs between the copies.

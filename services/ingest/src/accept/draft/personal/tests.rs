@@ -115,6 +115,18 @@ fn each_copy_has_only_its_own_values() {
 }
 
 #[test]
+fn a_default_value_is_prepared_once_for_all() {
+    let all = json!([{ "to": ANN }, { "to": BOB }]);
+    let defaults = json!({ "%note%": "one\ntwo" });
+    let draft =
+        check(json!({ "text": "%note%", "default_values": defaults, "personalizations": all }))
+            .unwrap();
+    let (ann, bob) = (job(&draft, ANN), job(&draft, BOB));
+    assert_eq!(ann.values, ["one\r\ntwo"]);
+    assert_eq!(ann.values[0].as_ptr(), bob.values[0].as_ptr());
+}
+
+#[test]
 fn header_fields_are_replaced_filled_in_or_left_out() {
     let field = |name: &str, value: &str| json!({ "name": name, "value": value });
     let draft = check(json!({
