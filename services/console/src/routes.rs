@@ -73,7 +73,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/settings/tracking",            form(settings::set_tracking))
         .route("/settings/content",             form(settings::set_content))
         .route("/queue",                        page(queue::show))
-        .route("/queue/suspended",              page(queue::paused::show))
+        .route("/queue/suspended",              page(queue::suspended::show))
         .route("/queue/suspend",                form(queue::suspend))
         .route("/queue/resume",                 form(queue::resume))
         .route("/queue/retry",                  form(queue::retry))

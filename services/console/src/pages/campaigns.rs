@@ -15,9 +15,7 @@ use crate::problem;
 use crate::query::term;
 use crate::report::{Report, log_warnings};
 use crate::view::Column::{Label, Main};
-use crate::view::{
-    Card, Html, Icon, Look, Page, Url, ago, code, columns, empty, link, stack, status,
-};
+use crate::view::{Card, Html, Icon, Look, Page, Url, ago, code, columns, empty, link, stack};
 use crate::visit::Visit;
 
 const MAX_CAMPAIGNS: i32 = 200;
@@ -53,7 +51,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     campaigns.sort_by_key(|campaign| Reverse(campaign.began.map(|at| (at.seconds, at.nanos))));
     let groups = Vec::from_iter(campaigns.into_iter().map(|campaign| {
         let name = link(url(&visit, &campaign.name), stack(&campaign.name, &campaign.subject));
-        let state = stack(status(campaign.state()), ago(campaign.began, visit.now));
+        let state = stack(campaign.badge(), ago(campaign.began, visit.now));
         (vec![name, state], term("campaign", &campaign.name), campaign.counts)
     }));
     let advice = html!(
@@ -103,7 +101,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let providers =
         report.groups("Provider", "provider", providers?.rows, |row| row.provider.clone());
     let page = page
-        .badge(status(campaign.state()))
+        .badge(campaign.badge())
         .lead(&campaign.subject)
         .actions(controls(&visit, &campaign))
         .with_all(log_warnings(whole.coverage.as_ref()))

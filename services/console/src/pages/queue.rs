@@ -1,6 +1,6 @@
 //! What waits, which limit binds, and the orders that hold mail back or release it.
 
-pub(crate) mod paused;
+pub(crate) mod suspended;
 
 use api::json::short;
 use api::v1::{
@@ -177,7 +177,7 @@ pub(super) fn suspensions(visit: &Visit, suspensions: &[Suspension]) -> Option<C
             stack(capital(&format!("{part}{}", describe(&selection))), &suspension.warning),
             stack(sentence(&suspension.reason), format!("by {by}")),
             ago(suspension.until, visit.now),
-            paused::review_button(visit, &selection),
+            suspended::review_button(visit, &selection),
         ]
     });
     let columns = [Main("Mail"), Prose("Reason"), Text("Ends"), Actions];
@@ -269,7 +269,7 @@ pub(crate) async fn resume(visit: Visit) -> Outcome {
         "The suspension has ended for {about}{}.{rest}{again}",
         count(answer.due, "message")
     );
-    done(paused::way_on(&visit), text)
+    done(suspended::way_on(&visit), text)
 }
 
 fn retry_button(visit: &Visit, selection: &Selection, text: &str) -> Html {
@@ -299,5 +299,5 @@ pub(crate) async fn cancel(visit: Visit) -> Outcome {
         reason: visit.text("reason"),
     };
     let answer = visit.api.operations().cancel_selected(request).await?.into_inner();
-    done(paused::way_on(&visit), format!("Cancelling {}.", count(answer.cancelling, "message")))
+    done(suspended::way_on(&visit), format!("Cancelling {}.", count(answer.cancelling, "message")))
 }

@@ -153,7 +153,7 @@ fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
             )
         });
         let goes_on = (!finding.is_paused).then(|| html!(" This warning stops no mail."));
-        let review = finding.is_paused.then(|| queue::paused::review_button(visit, &selection));
+        let review = finding.is_paused.then(|| queue::suspended::review_button(visit, &selection));
         let text = html!(
             r#"{}{}<div class="actions">{}</div>"#,
             sentence(&finding.reason),

@@ -4,8 +4,21 @@ use api::v1::{Class, Counts, Selection, StatisticsRow, Suspension};
 
 use crate::pages::queue::is_by_guard;
 use crate::report::waiting;
-use crate::view::{Card, Html, Tone, count, facts, meter, number, percent, span, time};
+use crate::view::{Card, Html, Tone, count, facts, meter, number, percent, span, status, time};
 use crate::visit::Visit;
+
+/// How far a campaign has come. The guard pauses, and people suspend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Empty,
+    Scheduled,
+    Sending,
+    Retrying,
+    Paused,
+    Suspended,
+    Cancelled,
+    Sent,
+}
 
 #[derive(Default)]
 pub(super) struct Campaign {
@@ -47,16 +60,20 @@ impl Campaign {
         waiting(&self.counts)
     }
 
-    pub(super) fn state(&self) -> &'static str {
+    pub(super) fn badge(&self) -> Html {
+        status(&format!("{:?}", self.state()))
+    }
+
+    fn state(&self) -> State {
         match self.waiting() {
-            0 if self.counts.recipients == 0 => "No mail",
-            0 if self.counts.cancelled > self.counts.delivered => "Cancelled",
-            0 => "Sent",
-            _ if self.suspensions.iter().any(is_by_guard) => "Paused",
-            _ if !self.suspensions.is_empty() => "Suspended",
-            _ if self.is_scheduled => "Scheduled",
-            _ if self.counts.queued == 0 => "Retrying",
-            _ => "Sending",
+            0 if self.counts.recipients == 0 => State::Empty,
+            0 if self.counts.cancelled > self.counts.delivered => State::Cancelled,
+            0 => State::Sent,
+            _ if self.suspensions.iter().any(is_by_guard) => State::Paused,
+            _ if !self.suspensions.is_empty() => State::Suspended,
+            _ if self.is_scheduled => State::Scheduled,
+            _ if self.counts.queued == 0 => State::Retrying,
+            _ => State::Sending,
         }
     }
 
@@ -80,19 +97,21 @@ impl Campaign {
     /// When the rest will be sent. Empty if there is none, or if it has not begun.
     fn forecast(&self, pace: f64) -> String {
         match self.state() {
-            "Sending" if pace > 0.0 => {
+            State::Sending if pace > 0.0 => {
                 let seconds = (self.counts.queued as f64 / pace).ceil() as u64;
                 format!(
                     "In about {}, at the pace of the last minutes. Retries can take longer.",
                     span(seconds)
                 )
             }
-            "Sending" => "Not known: nothing was delivered in the last five minutes.".to_owned(),
-            "Retrying" => {
+            State::Sending => {
+                "Not known: nothing was delivered in the last five minutes.".to_owned()
+            }
+            State::Retrying => {
                 format!("All were tried. {} will be tried again.", count(self.waiting(), "message"))
             }
-            "Paused" | "Suspended" => "Not before the mail is resumed.".to_owned(),
-            _ => String::new(),
+            State::Paused | State::Suspended => "Not before the mail is resumed.".to_owned(),
+            State::Empty | State::Scheduled | State::Cancelled | State::Sent => String::new(),
         }
     }
 }
@@ -113,12 +132,12 @@ mod tests {
         let mut campaign = Campaign { counts, ..Campaign::default() };
         assert!(campaign.forecast(2.0).starts_with("In about 5 min"));
         campaign.is_scheduled = true;
-        assert_eq!(campaign.state(), "Scheduled");
+        assert_eq!(campaign.state(), State::Scheduled);
         campaign
             .suspensions
             .push(Suspension { by: model::Order::GUARD.into(), ..Suspension::default() });
-        assert_eq!(campaign.state(), "Paused");
+        assert_eq!(campaign.state(), State::Paused);
         (campaign.counts.queued, campaign.counts.cancelled) = (0, 600);
-        assert_eq!(campaign.state(), "Cancelled");
+        assert_eq!(campaign.state(), State::Cancelled);
     }
 }
