@@ -114,7 +114,12 @@ impl Layout {
 /// The routes of the public port.
 pub(crate) fn router(layout: Layout, api: Router, neighbours: Neighbours) -> Router {
     let waiting = Unproven::for_heads(WAITING_BYTES);
-    Router::new().fallback(serve).with_state(Arc::new(PublicPort { layout, api, neighbours, waiting }))
+    Router::new().fallback(serve).with_state(Arc::new(PublicPort {
+        layout,
+        api,
+        neighbours,
+        waiting,
+    }))
 }
 
 async fn serve(State(port): State<Arc<PublicPort>>, request: Request) -> Response {

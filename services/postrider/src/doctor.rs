@@ -99,8 +99,8 @@ pub(crate) async fn run(config: &Config, args: &DoctorArgs) -> anyhow::Result<Ex
         checklist::check(config),
     );
     // They are also known while no process runs.
-    let own = Machine::of(config).with_ingest(config).with_delivery(config).problems();
-    let own = own.into_iter().map(Finding::of).collect();
+    let machine = Machine::of(config).with_ingest(config).with_delivery(config);
+    let own = machine.problems().await.into_iter().map(Finding::of).collect();
     let parts = [files::check(config), queue, redis, log, network, checklist, own, listed];
     let mut findings: Vec<Finding> = parts.into_iter().flatten().collect();
     let mut shown = HashSet::new();

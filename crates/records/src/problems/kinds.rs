@@ -103,9 +103,13 @@ kinds! {
         "At 75 %, bulk mail is refused, and at 80 % all mail.",
         "Raise max_file_store if the disk has more space, or see with `postrider top` which mail waits.");
     DISK_FILLS = warning("disk_fills", 0,
-        "A disk in `health.disks` has less than 10 % free, and less than 50 GiB. At a third of that, it is critical.",
+        "A disk in `health.disks` has less than 10 % free, and less than 50 GiB; or less than 10 % of its inodes, and fewer than 100,000. At a third of that, it is critical.",
         "When the disk is full, new mail is refused and nothing is sent.",
         "Free space on the disk, or enlarge it. If the message log takes the space, lower `message_log.max_bytes`.");
+    DISK_HANGS = warning("disk_hangs", 15,
+        "A directory in `health.disks`, or a certificate file, has not answered for 30 seconds.",
+        "A server that uses this disk may stand still, and free space is not watched.",
+        "Repair the disk or its mount. `df` hangs at the same one, and `dmesg` may say why.");
     STREAM_FILLS = warning("stream_fills", 30,
         "A stream that refuses entries when it is full is 80 % full.",
         "When it is full, it refuses new entries, such as incoming bounces.",

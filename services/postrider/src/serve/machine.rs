@@ -1,8 +1,11 @@
 //! Finds the problems that only this machine shows: disks that fill up, and its certificate files (ADR 78).
+//!
+//! Invariant: a mount that hangs stops nothing but the look at it.
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
 
 use model::{Clock as _, Domain, Problem, SystemClock};
@@ -13,6 +16,8 @@ use runtime::Tasks;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use telemetry::{Kind, Metric, Metrics, Unit};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 use x509_parser::pem::Pem;
 
 use super::deps::host_name;
@@ -21,6 +26,10 @@ use crate::config::Config;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A disk with this many free bytes has enough, however large it is.
 const PLENTY: u64 = 50 << 30;
+/// The same for inodes, of which each file takes one.
+const PLENTY_OF_INODES: u64 = 100_000;
+/// A look at the disks and files that takes longer than this hangs.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
 /// A certificate should be renewed this long before it expires.
 const RENEWAL_SECONDS: i64 = 14 * 86_400;
 
@@ -35,7 +44,7 @@ pub(super) const DISK_FREE: Metric = Metric {
 };
 
 /// The disks and files that a process watches.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Machine {
     disks: Vec<PathBuf>,
     /// Set if the process runs ingest.
@@ -43,7 +52,21 @@ pub(crate) struct Machine {
     trusted_roots: Vec<PathBuf>,
 }
 
-/// The bytes of a disk.
+/// The result of one look at a machine.
+#[derive(Debug, Default)]
+struct Look {
+    disks: Vec<Disk>,
+    problems: Vec<Problem>,
+}
+
+#[derive(Debug)]
+struct Disk {
+    path: String,
+    bytes: Space,
+    /// Both are 0 if the file system has no limit.
+    inodes: Space,
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Space {
     free: u64,
@@ -72,43 +95,84 @@ impl Machine {
     pub(super) fn watch(self, problems: &Problems, metrics: &Metrics, tasks: &Tasks) {
         let (reporter, gauge) = (problems.reporter(), metrics.gauge(&DISK_FREE));
         tasks.keep("watch the machine", async move {
+            let mut last = Look::default();
             loop {
-                reporter.set(self.problems());
-                let disks = self.disks();
-                gauge.set(disks.iter().map(|(path, space)| ([path.as_str()], space.free as f64)));
-                tokio::time::sleep(INTERVAL).await;
+                let mut looking = pin!(self.look());
+                last = match timeout(LOOK_TIMEOUT, &mut looking).await {
+                    Ok(look) => look,
+                    Err(_) => {
+                        reporter.set(last.problems.into_iter().chain([hang()]));
+                        gauge.clear();
+                        // Another look would hang too, and take another thread.
+                        looking.await
+                    }
+                };
+                reporter.set(last.problems.clone());
+                gauge.set(last.disks.iter().map(|it| ([&*it.path], it.bytes.free as f64)));
+                sleep(INTERVAL).await;
             }
         });
     }
 
     /// The problems at this moment.
-    pub(crate) fn problems(&self) -> Vec<Problem> {
+    pub(crate) async fn problems(&self) -> Vec<Problem> {
+        timeout(LOOK_TIMEOUT, self.look()).await.map_or_else(|_| vec![hang()], |look| look.problems)
+    }
+
+    /// Looks from a thread of its own, because the process could not end while one of the runtime's threads hangs.
+    async fn look(&self) -> Look {
+        let (machine, (sender, look)) = (self.clone(), oneshot::channel());
+        let thread = std::thread::Builder::new().name("look at disks".to_owned());
+        if let Err(error) = thread.spawn(move || drop(sender.send(machine.look_blocking()))) {
+            tracing::warn!(%error, "disks and certificates not checked");
+        }
+        look.await.unwrap_or_default()
+    }
+
+    fn look_blocking(&self) -> Look {
         let (disks, now) = (self.disks(), SystemClock.now().as_second());
-        let disks = disks.iter().filter_map(|(path, space)| disk_problem(path, *space));
         let own = self.ingest.iter().flat_map(|ingest| &ingest.tls).map(|tls| &tls.certificate);
         let expiring = own.chain(&self.trusted_roots).filter_map(|file| expiry(file, now));
-        disks.chain(expiring).chain(self.ingest.as_ref().and_then(wrong_certificate)).collect()
+        let wrong = self.ingest.as_ref().and_then(wrong_certificate);
+        let problems = disks.iter().filter_map(disk_problem).chain(expiring).chain(wrong).collect();
+        Look { disks, problems }
     }
 
     /// Each disk once, under the first of its paths. A path that is missing belongs to another machine.
-    fn disks(&self) -> Vec<(String, Space)> {
+    fn disks(&self) -> Vec<Disk> {
         let mut devices = HashSet::new();
         let disks = self.disks.iter().filter_map(|path| {
             let (device, disk) = (path.metadata().ok()?.dev(), rustix::fs::statvfs(path).ok()?);
             let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-            let space = Space { free: bytes(disk.f_bavail), total: bytes(disk.f_blocks) };
-            devices.insert(device).then(|| (path.display().to_string(), space))
+            devices.insert(device).then(|| Disk {
+                path: path.display().to_string(),
+                bytes: Space { free: bytes(disk.f_bavail), total: bytes(disk.f_blocks) },
+                inodes: Space { free: disk.f_favail, total: disk.f_files },
+            })
         });
         disks.collect()
     }
 }
 
-fn disk_problem(path: &str, Space { free, total }: Space) -> Option<Problem> {
-    let (enough, host) = (PLENTY.min(total / 10), host_name());
-    let summary =
-        format!("The disk of {path} on {host} has {} free, of {}.", size(free), size(total));
-    let problem = kinds::DISK_FILLS.about(format!("{host}:{path}"), summary);
-    (free < enough).then(|| if free < enough / 3 { problem.critical() } else { problem })
+fn hang() -> Problem {
+    let host = host_name();
+    kinds::DISK_HANGS.about(&host, format!("A disk on {host} does not answer."))
+}
+
+fn disk_problem(Disk { path, bytes, inodes }: &Disk) -> Option<Problem> {
+    let host = host_name();
+    let shortage = |space: &Space, plenty: u64, amount: String| {
+        let enough = plenty.min(space.total / 10);
+        let summary = format!("The disk of {path} on {host} has {amount}.");
+        let problem = kinds::DISK_FILLS.about(format!("{host}:{path}"), summary);
+        let problem = if space.free < enough / 3 { problem.critical() } else { problem };
+        (space.free < enough).then_some(problem)
+    };
+    let free_bytes = format!("{} free, of {}", size(bytes.free), size(bytes.total));
+    let free_inodes = format!("{} free, of {}", count(inodes.free, "inode"), inodes.total);
+    let remedy = "Remove files from the disk, or enlarge it. `du --inodes` finds them.";
+    let of_inodes = shortage(inodes, PLENTY_OF_INODES, free_inodes).map(|it| it.remedy(remedy));
+    of_inodes.into_iter().chain(shortage(bytes, PLENTY, free_bytes)).max_by_key(|it| it.severity)
 }
 
 /// The certificates in `file`. None if it cannot be read.
@@ -162,13 +226,33 @@ mod tests {
     #[test]
     fn a_disk_is_a_problem_long_before_it_is_full() {
         let severity = |free: u64, total: u64| {
-            let space = Space { free: free << 20, total: total << 20 };
-            disk_problem("/data", space).map(|problem| problem.severity)
+            let bytes = Space { free: free << 20, total: total << 20 };
+            let disk = Disk { path: "/data".into(), bytes, inodes: Space { free: 0, total: 0 } };
+            disk_problem(&disk).map(|problem| problem.severity)
         };
         assert_eq!(severity(2100, 20_000), None);
         assert_eq!(severity(1900, 20_000), Some(Warning));
         assert_eq!(severity(191, 20_000), Some(Critical));
         assert_eq!(severity(60_000, 4_000_000), None);
+    }
+
+    #[test]
+    fn a_disk_with_few_inodes_is_a_problem_too() {
+        let severity = |free: u64| {
+            let bytes = Space { free: PLENTY, total: PLENTY };
+            let disk = Disk { path: "/data".into(), bytes, inodes: Space { free, total: 65_000 } };
+            disk_problem(&disk).map(|problem| problem.severity)
+        };
+        assert_eq!([7000, 6000, 100].map(severity), [None, Some(Warning), Some(Critical)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_file_that_never_answers_is_a_problem_and_blocks_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let pipe = dir.path().join("roots.pem");
+        assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+        let machine = Machine { disks: Vec::new(), ingest: None, trusted_roots: vec![pipe] };
+        assert_eq!(machine.problems().await, [hang()]);
     }
 
     #[test]
