@@ -133,6 +133,8 @@ impl Guard {
             }
             self.review(&mut lead).await?;
             if Instant::now() >= store_at {
+                // Only here, so that a guard that starts and fails again and again is seen as stopped.
+                lead.position.stored_at = self.clock.now();
                 self.store(&mut lead).await?;
                 store_at = Instant::now() + STORE_INTERVAL;
             }
@@ -144,7 +146,11 @@ impl Guard {
         let record = self.records.get(POSITION_KEY);
         let revision = record.as_ref().map(|record| record.revision);
         let stored = record.and_then(|record| record.value.ok()?.position().cloned());
-        let position = stored.unwrap_or_default();
+        let position = stored.unwrap_or_else(|| {
+            let mut first = Position::default();
+            first.stored_at = self.clock.now();
+            first
+        });
         let reached = match position.cursor.parse() {
             Ok(cursor) => cursor,
             Err(_) => self.feed.stream().end().await.context("find the last event")?,
@@ -247,7 +253,6 @@ impl Guard {
         stream::iter(storing).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
         lead.tallies.retain(|_, tally| tally.has_findings());
         lead.position.cursor = lead.reached.to_string();
-        lead.position.stored_at = self.clock.now();
         let record = GuardRecord::Position(lead.position.clone());
         lead.revision = Some(self.records.put(POSITION_KEY, &record, lead.revision).await?);
         Ok(())
