@@ -8,6 +8,7 @@
 mod board;
 pub mod kinds;
 mod list;
+pub mod memory;
 pub mod words;
 
 use std::sync::{Arc, Weak};
@@ -50,7 +51,7 @@ struct Shared {
     list: watch::Sender<Arc<ProblemList>>,
 }
 
-/// Says what one check finds. Its problems end when it is dropped.
+/// Says what one check finds. Its problems end when it is dropped, except for those in [`memory`].
 #[derive(Debug)]
 pub struct Reporter {
     board: Weak<Mutex<Board>>,
@@ -182,6 +183,8 @@ impl Reporter {
 
 impl Drop for Reporter {
     fn drop(&mut self) {
-        self.set([]);
+        if let Some(board) = self.board.upgrade() {
+            board.lock().abandon(&self.origin);
+        }
     }
 }

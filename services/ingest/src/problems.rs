@@ -6,6 +6,7 @@ use std::time::Duration;
 use model::Problem;
 use queue::{ClusterStatus, SetupError, Usage};
 use records::problems::kinds;
+use records::problems::memory::INCIDENT_SHOWN;
 use records::problems::words::{count, percent, sentence};
 use tokio::time::Instant;
 
@@ -20,8 +21,6 @@ const NEARLY_FULL: f64 = 0.8;
 /// These streams remove old entries when they are full, so being full is their normal state.
 const ROLLING_STREAMS: [&str; 3] = ["DMARC", "EVENTS", "UNREAD_REPORTS"];
 const MAX_READER_LAG: Duration = Duration::from_secs(600);
-/// How long a loss of events stays in the list.
-const LOSS_SHOWN: Duration = Duration::from_secs(86_400);
 
 /// The problem that a check of the nats-servers shows, if any. Servers that did not answer show none.
 pub fn storage_problem(checked: &Result<ClusterStatus, SetupError>) -> Option<Problem> {
@@ -96,7 +95,7 @@ impl Streams {
                 problems.push(kinds::READER_LAGS.about(&reader.name, summary));
             }
         }
-        self.losses.retain(|_, at| at.elapsed() < LOSS_SHOWN);
+        self.losses.retain(|_, at| at.elapsed() < INCIDENT_SHOWN);
         problems.extend(self.losses.keys().map(|reader| {
             kinds::EVENTS_LOST.about(reader, format!("The reader {reader} has lost events."))
         }));
@@ -147,7 +146,7 @@ mod tests {
         };
         assert_eq!(ids(true), ["stream_fills//REPORTS", "events_lost//webhooks"]);
         assert_eq!(ids(false).len(), 2);
-        tokio::time::advance(LOSS_SHOWN).await;
+        tokio::time::advance(INCIDENT_SHOWN).await;
         assert_eq!(ids(false), ["stream_fills//REPORTS"]);
     }
 }

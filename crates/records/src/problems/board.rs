@@ -1,7 +1,7 @@
 //! Merges what checks and other processes report into one list. Has no I/O.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use model::{Problem, Timestamp, escape_line};
@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::ProblemList;
 use super::kinds::has_lasted;
+use super::memory::{Memory, is_forgettable};
 
 /// The problems of another process end this long after its last report.
 const REPORT_TTL: Duration = Duration::from_secs(15);
@@ -26,9 +27,13 @@ pub(super) enum Origin {
     Process(String),
 }
 
-/// The last report of each origin.
+/// All that is reported.
 #[derive(Debug, Default)]
-pub(super) struct Board(BTreeMap<Origin, Report>);
+pub(super) struct Board {
+    /// The last report of each origin.
+    reports: BTreeMap<Origin, Report>,
+    memory: Memory,
+}
 
 #[derive(Debug)]
 struct Report {
@@ -45,21 +50,32 @@ impl Board {
         problems: impl IntoIterator<Item = Problem>,
         now: Timestamp,
     ) {
-        let before = self.0.remove(&origin).map(|report| report.problems).unwrap_or_default();
+        let before = self.reports.remove(&origin).map(|report| report.problems).unwrap_or_default();
         let problems = merge(problems.into_iter().map(|problem| {
             let problem = printable(problem);
             let known = before.get(&problem.id()).map_or(now, |known| known.since);
             let since = problem.since.min(known);
             problem.since(since)
         }));
-        if !problems.is_empty() {
-            self.0.insert(origin, Report { at: now, problems });
+        for id in before.keys().filter(|id| !problems.contains_key(*id)) {
+            self.memory.withdrawn(id, now);
         }
+        if !problems.is_empty() {
+            self.reports.insert(origin, Report { at: now, problems });
+        }
+    }
+
+    /// Ends the problems of a check that has stopped. A shutdown does not withdraw those that no later check would find.
+    pub(super) fn abandon(&mut self, origin: &Origin) {
+        if let Some(report) = self.reports.get_mut(origin) {
+            report.problems.retain(|id, _| is_forgettable(id));
+        }
+        self.reports.retain(|_, report| !report.problems.is_empty());
     }
 
     /// Forgets the causes of `origin` that have not lasted long enough to be listed.
     pub(super) fn keep_listed(&mut self, origin: &Origin, now: Timestamp) {
-        if let Some(report) = self.0.get_mut(origin) {
+        if let Some(report) = self.reports.get_mut(origin) {
             report.problems.retain(|_, problem| has_lasted(problem, now));
         }
     }
@@ -67,13 +83,14 @@ impl Board {
     /// Forgets the processes that have fallen silent, and returns the list.
     pub(super) fn list(&mut self, now: Timestamp) -> ProblemList {
         let is_own = |origin: &Origin| !matches!(origin, Origin::Process(_));
-        self.0.retain(|origin, report| is_own(origin) || now < report.at + REPORT_TTL);
-        let own = self.0.iter().filter(|(origin, _)| is_own(origin));
+        self.reports.retain(|origin, report| is_own(origin) || now < report.at + REPORT_TTL);
+        let own = self.reports.iter().filter(|(origin, _)| is_own(origin));
         let own = own.flat_map(|(_, report)| report.problems.keys().cloned()).collect();
         let mut current = self.causes();
-        let seen = current.iter().map(Problem::id).collect();
+        let seen: HashSet<String> = current.iter().map(Problem::id).collect();
+        self.memory.saw(&seen, now);
         current.retain(|problem| has_lasted(problem, now));
-        ProblemList { current, seen, own, is_complete: false }
+        ProblemList { current, seen, own, is_complete: false, memory: self.memory.clone() }
     }
 
     /// Every cause, listed or not.
@@ -87,7 +104,7 @@ impl Board {
     }
 
     fn sorted(&self, is_wanted: impl Fn(&Origin) -> bool) -> Vec<Problem> {
-        let reports = self.0.iter().filter(|(origin, _)| is_wanted(origin));
+        let reports = self.reports.iter().filter(|(origin, _)| is_wanted(origin));
         let merged = merge(reports.flat_map(|(_, report)| report.problems.values().cloned()));
         let mut problems = Vec::from_iter(merged.into_values());
         problems.sort_by_cached_key(|problem| {
@@ -131,7 +148,8 @@ mod tests {
     use model::Severity;
 
     use super::*;
-    use crate::problems::kinds::{NATS_DOWN, QUOTA_FILLS, SOURCE_DOWN};
+    use crate::problems::kinds::{NATS_DOWN, QUOTA_FILLS, SOURCE_BLOCKED, SOURCE_DOWN};
+    use crate::problems::memory::BLOCK_SHOWN;
 
     const CHECK: Origin = Origin::Check(Uuid::nil());
 
@@ -187,6 +205,34 @@ mod tests {
         assert_eq!(found, [(Severity::Critical, at(0))]);
         assert_eq!((list.own().count(), board.to_report().len()), (0, 0));
         assert_eq!(board.list(at(1000) + REPORT_TTL).current, []);
+    }
+
+    #[test]
+    fn a_restart_does_not_end_a_block() {
+        let (block, worker) =
+            (SOURCE_BLOCKED.about("eu-1", "Refused."), Origin::Process("a".into()));
+        let has_ended = |board: &mut Board, now: Timestamp| {
+            ProblemList { is_complete: true, ..board.list(now) }.has_ended(&block.id())
+        };
+        let blocked = |origin: &Origin| {
+            let mut board = Board::default();
+            board.set(origin.clone(), [block.clone(), down()], at(0));
+            board.list(at(0));
+            board
+        };
+        let mut repaired = blocked(&worker);
+        repaired.set(worker.clone(), [], at(5));
+        assert!(has_ended(&mut repaired, at(5)));
+
+        // The worker has fallen silent, or this process is new itself.
+        for mut board in [blocked(&worker), Board::default()] {
+            assert!(!has_ended(&mut board, at(100)));
+            assert!(has_ended(&mut board, at(100) + BLOCK_SHOWN));
+        }
+
+        let mut stopping = blocked(&CHECK);
+        stopping.abandon(&CHECK);
+        assert_eq!(stopping.to_report(), [block.clone().since(at(0))]);
     }
 
     #[test]

@@ -4,6 +4,8 @@ use std::collections::HashSet;
 
 use model::Problem;
 
+use super::memory::Memory;
+
 /// The problems at one moment.
 #[derive(Debug, Default)]
 pub struct ProblemList {
@@ -16,6 +18,7 @@ pub struct ProblemList {
     pub(super) own: HashSet<String>,
     /// Whether this process has been connected for long enough to know of every cause.
     pub(super) is_complete: bool,
+    pub(super) memory: Memory,
 }
 
 impl ProblemList {
@@ -27,7 +30,7 @@ impl ProblemList {
     /// Whether the cause of the problem `id` is known to be gone. After a restart, a problem can be missing from the
     /// list although it lasts.
     pub fn has_ended(&self, id: &str) -> bool {
-        self.is_complete && !self.seen.contains(id)
+        self.is_complete && !self.seen.contains(id) && !self.memory.may_last(id)
     }
 
     /// Whether the installation accepts mail and sends it.

@@ -4,22 +4,19 @@
 //! concerns a good part of all that the source sends.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use model::{
     BounceClass, Event, EventKind, Path, Problem, Provider, Severity, Source, Tenant, Timestamp,
 };
 use parking_lot::Mutex;
 use records::problems::kinds;
+use records::problems::memory::{BLOCK_SHOWN, INCIDENT_SHOWN};
 use records::problems::words::{sentence, time};
 
 /// A block needs this many refusals, and a quarter of the latest results.
 const MIN_REFUSALS: u32 = 3;
 /// A block ends when its provider has accepted this many messages in a row.
 const MIN_DELIVERIES: u32 = 3;
-/// It also ends if nothing is refused for this long, because the source is no longer used.
-const BLOCK_SHOWN: Duration = Duration::from_secs(3 * 3600);
-const QUARANTINE_SHOWN: Duration = Duration::from_secs(86_400);
 
 /// The troubles of a worker.
 #[derive(Debug, Default)]
@@ -86,7 +83,7 @@ impl Troubles {
     pub(crate) fn problems(&self, now: Timestamp) -> Vec<Problem> {
         let mut state = self.0.lock();
         state.blocks.retain(|block| now < block.last.at + BLOCK_SHOWN);
-        state.quarantines.retain(|_, at| now < *at + QUARANTINE_SHOWN);
+        state.quarantines.retain(|_, at| now < *at + INCIDENT_SHOWN);
         let quarantines = state.quarantines.iter().map(|(tenant, at)| {
             let summary = format!("A message was quarantined at {}.", time(*at));
             kinds::MAIL_QUARANTINED.about("", summary).of(tenant.clone())
@@ -198,6 +195,6 @@ mod tests {
         let troubles = Troubles::default();
         troubles.0.lock().quarantines.insert("acme".parse().unwrap(), NOW);
         assert_eq!(troubles.problems(NOW)[0].id(), "mail_quarantined/acme/");
-        assert_eq!(troubles.problems(NOW + QUARANTINE_SHOWN), []);
+        assert_eq!(troubles.problems(NOW + INCIDENT_SHOWN), []);
     }
 }

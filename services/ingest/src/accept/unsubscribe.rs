@@ -2,19 +2,16 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use model::{Class, Clock, Problem, Tenant, Timestamp};
 use parking_lot::Mutex;
 use records::Problems;
 use records::problems::kinds::UNSUBSCRIBE_LINK_MISSING;
+use records::problems::memory::INCIDENT_SHOWN;
 use records::problems::words::time;
 
 use super::draft::Draft;
 use crate::content::raw::{end_of_header, fields, is};
-
-/// How long such mail stays a problem.
-const REMEMBERED: Duration = Duration::from_secs(86_400);
 
 /// For each tenant, when its latest such message was accepted, and why it has no link.
 type Latest = HashMap<Tenant, (Timestamp, String)>;
@@ -67,7 +64,7 @@ fn has_own_link(draft: &Draft) -> bool {
 }
 
 fn current(latest: &mut Latest, now: Timestamp) -> Vec<Problem> {
-    latest.retain(|_, (at, _)| now < *at + REMEMBERED);
+    latest.retain(|_, (at, _)| now < *at + INCIDENT_SHOWN);
     let problems = latest.iter().map(|(tenant, (at, cause))| {
         let summary = format!("Bulk mail had no unsubscribe link, last at {}: {cause}.", time(*at));
         UNSUBSCRIBE_LINK_MISSING.about("", summary).of(tenant.clone())
