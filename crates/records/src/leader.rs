@@ -47,6 +47,11 @@ impl Leader {
         Self(leader)
     }
 
+    /// Whether this process leads at this moment.
+    pub fn leads(&self) -> bool {
+        *self.0.borrow()
+    }
+
     /// Waits until this process leads, and runs `work`. Drops it and returns `None` if the lead is lost.
     pub async fn during<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut leads = self.0.clone();

@@ -133,7 +133,8 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let until = tasks.shutdown().clone();
     tasks.keep_draining("project timelines", timelines::run(feed.clone(), history.clone(), until));
     guard::start(records, directory, leader.clone(), deps.log.clone(), clock, tasks).await;
-    notices::start(deps.notices.clone(), records, access, &leader, clock, tasks).await;
+    let known = &deps.suppressions.known;
+    notices::start(deps.notices.clone(), records, access, known, &leader, clock, tasks).await;
     let warm_ups = records.follow().await;
     let warm_ups =
         WarmUpService::start(queue, warm_ups, directory.clone(), leader, clock, metrics, tasks);

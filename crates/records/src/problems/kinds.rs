@@ -275,6 +275,16 @@ kinds! {
         "Mail was sent, but the application lacks some of its events.",
         "Send them with `postrider webhook replay NAME --since TIME`, before they expire.");
 
+    // Notices.
+    CONTACT_SUPPRESSED = warning("contact_suppressed", 0,
+        "An address that should get notices is suppressed, because it has bounced or complained.",
+        "Mail is sent, but this address is not told of problems.",
+        "Choose another contact. If the address works again, the operator can run `postrider suppression remove ADDRESS --tenant operator`.");
+    NOTICE_URL_FAILS = warning("notice_url_fails", 90,
+        "The last call of `notices.slack_url` or `notices.heartbeat_url` has failed.",
+        "Mail is sent, but this channel would not tell you of an outage.",
+        "Repair the server behind the URL, or correct the setting and restart ingest.");
+
     // Kinds of other areas follow.
     SUPPRESSION_LIST_LARGE = warning("suppression_list_large", 0,
         "The suppression list takes over 40 % of the memory of ingest's container or machine.",

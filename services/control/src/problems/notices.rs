@@ -6,6 +6,7 @@
 //! Invariant: a tenant is told only of its own problems.
 
 mod channel;
+mod contacts;
 mod heartbeat;
 mod http;
 mod ledger;
@@ -23,11 +24,14 @@ use api::v1::Problem;
 use futures_util::{StreamExt as _, stream};
 use model::{Address, Clock, DirectoryRecord, Tenant};
 use queue::EventRecorder;
+use records::problems::Reporter;
 use records::{Directory, Leader, ProblemList, Problems, Records};
 use runtime::Tasks;
+use suppression::Suppressions;
 use tokio::time::sleep;
 
 use self::channel::Channel;
+use self::contacts::Contacts;
 pub use self::http::SecretUrl;
 use self::outage::Outages;
 
@@ -51,7 +55,10 @@ pub struct NoticeSettings {
 
 /// Sends the notices of all channels.
 struct Notifier {
-    settings: NoticeSettings,
+    contacts: Contacts,
+    slack_url: Option<SecretUrl>,
+    /// Says whether the last post to Slack has failed.
+    slack_health: Reporter,
     problems: Problems,
     ledgers: Directory<NoticeLedger>,
     outages: Outages,
@@ -66,6 +73,7 @@ pub(crate) async fn start(
     settings: NoticeSettings,
     records: &Records,
     access: &Access,
+    suppressions: &Suppressions,
     leader: &Leader,
     clock: &Arc<dyn Clock>,
     tasks: &Tasks,
@@ -77,8 +85,17 @@ pub(crate) async fn start(
     let (outages, slack_url) = (Outages::default(), settings.slack_url.clone());
     let following = outages.clone().follow(problems.clone(), slack_url, Arc::clone(clock));
     tasks.keep("tell of outages", following);
+    let contacts = Contacts {
+        configured: settings.contacts,
+        directory: access.directory.clone(),
+        suppressions: suppressions.clone(),
+        clock: Arc::clone(clock),
+    };
+    tasks.keep("check contacts", contacts.clone().watch(problems.local_reporter()));
     let notifier = Arc::new(Notifier {
-        settings,
+        contacts,
+        slack_url: settings.slack_url,
+        slack_health: problems.reporter(),
         problems,
         ledgers: records.follow().await,
         outages,
@@ -97,6 +114,10 @@ impl Notifier {
     async fn run(self: Arc<Self>, channel: Channel, leader: Leader) {
         let mut failures = 0_u64;
         loop {
+            if channel == Channel::Slack && !leader.leads() {
+                // The next leader finds out for itself.
+                self.slack_health.set([]);
+            }
             let failure = leader.during(self.round(channel)).await.flatten();
             failures = if failure.is_some() { failures + 1 } else { 0 };
             // One failure is normal when the lead changes.

@@ -209,7 +209,7 @@ impl Sender {
             self.retries.insert((now + retry_delay(turn.attempt), next));
             self.backoff.failed(turn.attempt, now);
             self.backoff.wait(retry_after.unwrap_or_default(), now);
-            // A refused notice must cause no other (ADR 79). The problems of the tenant `operator` never do.
+            // A refused notice must cause no other (ADR 79). The webhooks of the tenant `operator` have no other purpose.
             if !open.has_only_notices()
                 || self.webhook.tenant.is_operator()
                 || attempt.status == GONE

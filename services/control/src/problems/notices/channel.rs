@@ -6,11 +6,12 @@ use access::own_mail::Letter;
 use anyhow::Context as _;
 use api::internal::Notice;
 use api::v1::{self, Event, EventKind};
-use model::{Address, Problem, Reply, Severity, Tenant};
+use model::{Problem, Reply, Severity, Tenant};
 use prost::Message as _;
+use records::problems::kinds::{WEBHOOK_FAILS, WEBHOOK_MISSED};
 
+use super::http::Posted;
 use super::{Notifier, http, outage, text};
-use crate::tenants::contacts;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Channel {
@@ -24,6 +25,19 @@ pub(super) enum Channel {
 
 impl Channel {
     pub(super) const ALL: [Self; 3] = [Self::Mail, Self::Slack, Self::Events];
+
+    /// Whether `problem` is about the notices on this channel. To tell it there would only add to them.
+    fn is_subject_of(self, problem: &Problem) -> bool {
+        // The mail and the events of this tenant are notices.
+        let is_of_notices = problem.tenant.as_ref().is_some_and(Tenant::is_operator);
+        let is_of_webhook = [WEBHOOK_FAILS.name, WEBHOOK_MISSED.name].contains(&&*problem.kind);
+        match self {
+            Self::Mail => is_of_notices && !is_of_webhook,
+            Self::Events => is_of_notices,
+            // Its own failure is posted too, and so is tried again with each reminder.
+            Self::Slack => false,
+        }
+    }
 }
 
 impl fmt::Display for Channel {
@@ -40,12 +54,11 @@ impl Notifier {
     /// The tenants that are told of `problem` on `channel`.
     pub(super) fn readers(&self, channel: Channel, problem: &Problem) -> Vec<Tenant> {
         let (owner, operator) = (problem.tenant.clone(), Tenant::operator());
-        // The mail and the events of this tenant are notices, which must cause no others.
-        if owner.as_ref() == Some(&operator) {
+        if channel.is_subject_of(problem) {
             return Vec::new();
         }
-        let has_contacts = |tenant: &Tenant| !self.contacts(tenant).is_empty();
-        let told = owner.clone().filter(has_contacts);
+        let has_contacts = |tenant: &Tenant| !self.contacts.reachable(tenant).is_empty();
+        let told = owner.clone().filter(|owner| !owner.is_operator() && has_contacts(owner));
         // The operator also hears what no tenant would, and what only the admin key may be able to mend.
         let needs_operator = told.is_none() || problem.severity == Severity::Critical;
         match channel {
@@ -55,7 +68,7 @@ impl Notifier {
                 told.into_iter().chain(operator).collect()
             }
             Channel::Slack => {
-                let is_wanted = self.settings.slack_url.is_some() && !outage::is_outage(problem);
+                let is_wanted = self.slack_url.is_some() && !outage::is_outage(problem);
                 Vec::from_iter((is_wanted && needs_operator).then_some(operator))
             }
         }
@@ -70,24 +83,27 @@ impl Notifier {
     ) -> anyhow::Result<()> {
         match channel {
             Channel::Mail => self.mail(tenant, notice).await,
-            Channel::Slack => http::post(self.settings.slack_url.as_ref(), notice).await,
+            Channel::Slack => self.post(notice).await,
             Channel::Events => self.record(tenant, notice).await,
         }
     }
 
-    fn contacts(&self, tenant: &Tenant) -> Vec<Address> {
-        let mut contacts = contacts::of(tenant, &self.directory);
-        let configured = self.settings.contacts.iter().filter(|_| tenant.is_operator());
-        let configured = Vec::from_iter(configured.filter(|it| !contacts.contains(it)).cloned());
-        contacts.extend(configured);
-        contacts
+    async fn post(&self, notice: &Notice) -> anyhow::Result<()> {
+        let posted = http::post(self.slack_url.as_ref(), notice).await;
+        let fault = match &posted {
+            Ok(Posted::Accepted) => None,
+            Ok(Posted::Refused(status)) => Some(format!("it answers {status}")),
+            Err(error) => Some(error.root_cause().to_string()),
+        };
+        self.slack_health.set(fault.map(|fault| http::problem("slack_url", &fault)));
+        posted.map(drop)
     }
 
     async fn mail(&self, tenant: &Tenant, notice: &Notice) -> anyhow::Result<()> {
         let letter = Letter {
             key: format!("notice/{tenant}/{}", notice.written_at),
             tenant: tenant.clone(),
-            to: self.contacts(tenant),
+            to: self.contacts.reachable(tenant),
             subject: text::subject(notice),
             text: text::mail(notice, tenant),
         };
@@ -130,5 +146,23 @@ fn event(kind: EventKind, problem: &v1::Problem, tenant: &Tenant, seconds: i64) 
         detail: problem.summary.clone(),
         problem: Some(Box::new(problem.clone())),
         ..Event::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use records::problems::kinds::MAIL_STUCK;
+
+    use super::*;
+
+    #[test]
+    fn trouble_with_notices_is_told_on_another_channel() {
+        let channels = |problem: Problem| {
+            Vec::from_iter(Channel::ALL.into_iter().filter(|it| !it.is_subject_of(&problem)))
+        };
+        let (pager, stuck) = (WEBHOOK_FAILS.about("pager", ""), MAIL_STUCK.about("", ""));
+        assert_eq!(channels(pager.of(Tenant::operator())), [Channel::Mail, Channel::Slack]);
+        assert_eq!(channels(stuck.clone().of(Tenant::operator())), [Channel::Slack]);
+        assert_eq!(channels(stuck.of("acme".parse().unwrap())), Channel::ALL);
     }
 }

@@ -17,12 +17,17 @@ const FIRST_DELAY: Duration = Duration::from_secs(10);
 pub(super) async fn run(url: SecretUrl, problems: Problems) {
     let mut ticks = interval_at(Instant::now() + FIRST_DELAY, INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let reporter = problems.reporter();
     loop {
         ticks.tick().await;
-        if is_well(&problems.list())
-            && let Err(error) = http::get(&url).await
-        {
-            let error = format!("{error:#}");
+        if !is_well(&problems.list()) {
+            // A single failure must not turn into a lasting one.
+            reporter.set_if_known(None);
+            continue;
+        }
+        let error = http::get(&url).await.err().map(|error| error.root_cause().to_string());
+        reporter.set(error.as_deref().map(|error| http::problem("heartbeat_url", error)));
+        if let Some(error) = error {
             tracing::warn!(error, "heartbeat not received; check notices.heartbeat_url");
         }
     }

@@ -4,8 +4,11 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use api::internal::Notice;
+use model::Problem;
+use records::problems::kinds::NOTICE_URL_FAILS;
+use records::problems::words::sentence;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Method, RequestBuilder, StatusCode};
 use url::Url;
@@ -13,6 +16,7 @@ use url::Url;
 use super::text;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+const POSTING: &str = "post to notices.slack_url";
 
 /// A URL that lets everybody who knows it write to a service. Logs and errors never show it.
 #[derive(Clone)]
@@ -46,6 +50,17 @@ impl SecretUrl {
     }
 }
 
+/// What has become of a notice that need not be posted again.
+pub(super) enum Posted {
+    Accepted,
+    Refused(StatusCode),
+}
+
+/// The problem that the URL in the setting `key` has a `fault`.
+pub(super) fn problem(key: &str, fault: &str) -> Problem {
+    NOTICE_URL_FAILS.about(key, sentence(&format!("The call of notices.{key} has failed: {fault}")))
+}
+
 /// Fails unless `url` answers a GET with success.
 pub(super) async fn get(url: &SecretUrl) -> anyhow::Result<()> {
     let answer = url.request(Method::GET)?.send().await;
@@ -54,19 +69,20 @@ pub(super) async fn get(url: &SecretUrl) -> anyhow::Result<()> {
 }
 
 /// Posts `notice` in Slack's format, if there is a `url`. Drops it if the server will never take it.
-pub(super) async fn post(url: Option<&SecretUrl>, notice: &Notice) -> anyhow::Result<()> {
+pub(super) async fn post(url: Option<&SecretUrl>, notice: &Notice) -> anyhow::Result<Posted> {
     let Some(url) = url else {
-        return Ok(());
+        return Ok(Posted::Accepted);
     };
     let body = serde_json::json!({ "text": text::slack(notice) }).to_string();
     let request = url.request(Method::POST)?.header(CONTENT_TYPE, "application/json").body(body);
     let answer = request.send().await.map_err(reqwest::Error::without_url);
-    match answer.context("post to notices.slack_url")?.status() {
+    match answer.context(POSTING)?.status() {
         status if status.is_success() => tracing::info!("notice posted"),
         status if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {
             tracing::error!(%status, "notice refused, dropping it; check notices.slack_url");
+            return Ok(Posted::Refused(status));
         }
-        status => anyhow::bail!("notices.slack_url answers {status}"),
+        status => return Err(anyhow!("it answers {status}").context(POSTING)),
     }
-    Ok(())
+    Ok(Posted::Accepted)
 }
