@@ -37,6 +37,7 @@ pub struct Setup {
     sync: SyncInterval,
     nodes: usize,
     stores: Vec<PathBuf>,
+    redis_store: Option<PathBuf>,
     max_file: Option<ByteSize>,
     has_postgres: bool,
 }
@@ -56,6 +57,7 @@ impl Setup {
             sync: SyncInterval::Always,
             nodes: 1,
             stores: Vec::new(),
+            redis_store: None,
             max_file: None,
             has_postgres: false,
         }
@@ -128,6 +130,12 @@ impl Setup {
         self
     }
 
+    /// The data directory of Redis.
+    pub fn redis_storing_in(mut self, store: PathBuf) -> Self {
+        self.redis_store = Some(store);
+        self
+    }
+
     /// Sets the nats-server's `max_file_store`, whatever its disk holds.
     pub fn storing_at_most(mut self, max_file: ByteSize) -> Self {
         self.max_file = Some(max_file);
@@ -151,6 +159,10 @@ impl Setup {
             tenants: self.tenants.clone(),
             config: self.config.clone(),
         };
+        if let Some(store) = &self.redis_store {
+            let link = dir.path().join("redis");
+            std::os::unix::fs::symlink(store, link).context("point to the store of Redis")?;
+        }
         let nats_dir = dir.path().join("nats");
         let stack = match self.start_nats(&nats_dir).await {
             Ok(nats) => Stack::start_on(nats, options).await,

@@ -1,6 +1,7 @@
 //! The list of problems has each incident and nothing else, in every ingest and every tool, until it is repaired. In
-//! `make proof`, the operator is also told of each once when it begins, and once when it ends.
+//! `make proof`, the operator is also told of each once when it begins, and once when it ends, by mail and in Slack.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -15,10 +16,10 @@ use tests::{
 use tokio::time::{Instant, sleep};
 
 use super::commands::{ALL, Cause, Operator, renew_certificate};
+use super::watching::{BEGAN, ENDED, Incident, Notices, lists};
 use crate::webhooks::{setup, start_events};
 
-/// The beginning of each problem's id, and words of its cause.
-const INCIDENTS: [(&str, &str); 7] = [
+const INCIDENTS: [Incident; 7] = [
     ("certificate_expires//", "expires in 4 days"),
     ("dns_down//", "resolvers do not answer"),
     ("domain_degraded/globex/shop.example", "no longer right"),
@@ -28,15 +29,11 @@ const INCIDENTS: [(&str, &str); 7] = [
     ("webhook_fails/acme/shop", "answered 410"),
 ];
 const BLOCKED: usize = 6;
-/// The first word about a problem that begins.
-const BEGAN: [&str; 2] = ["Critical", "Warning"];
-/// A notice waits for others, and an end for a return of its cause.
-const NOTICE_TIME: Duration = PATIENCE.saturating_add(Duration::from_secs(180));
 
 #[tokio::test]
 async fn each_incident_is_listed_until_it_is_repaired() -> anyhow::Result<()> {
-    let receiver = Receiver::start().await?;
-    let (mut cluster, second) = start(&receiver).await?;
+    let (receiver, mut notices) = (Receiver::start().await?, Notices::start().await?);
+    let (mut cluster, second) = start(&notices).await?;
     let blocked = block_the_source(&mut cluster).await?;
     blocked.learns(Cause::Blocklist, ALL).await?;
 
@@ -72,8 +69,9 @@ async fn each_incident_is_listed_until_it_is_repaired() -> anyhow::Result<()> {
     lists(&cluster.api(0)?, &INCIDENTS[6..]).await?;
     lists(&cluster.api(1)?, &INCIDENTS[2..3]).await?;
     every_tool_shows_them(&mut cluster).await?;
-    let mut posted = Vec::new();
-    each_is_told_once(&receiver, &mut posted, &BEGAN).await?;
+    // Only `make proof` has the time to wait for notices.
+    let told: &[Incident] = sized(&[][..], &INCIDENTS[..]);
+    notices.posted_once(told, BEGAN).await?;
 
     cluster.kill("blind").await?;
     cluster.postgres()?.start_again().await?;
@@ -86,26 +84,33 @@ async fn each_incident_is_listed_until_it_is_repaired() -> anyhow::Result<()> {
     cluster.administer("webhook enable shop --tenant acme").await?;
     cluster.shared_out(&["worker-1"], PATIENCE).await?;
     cluster.administer("retry --domain distrusting.example").await?;
+    if !told.is_empty() {
+        // The worker without DNS may have deferred a notice.
+        cluster.administer("retry --domain gmail.example").await?;
+    }
     lists(&second, &[("webhook_missed/acme/shop", "has missed events")]).await?;
     let remedy = second.current_problems().await?.remove(0).remedy;
     let replay = remedy.split('`').nth(1).and_then(|command| command.strip_prefix("postrider "));
     cluster.administer(replay.context("it names a command")?).await?;
     lists(&second, &[]).await?;
-    each_is_told_once(&receiver, &mut posted, &["Resolved"]).await?;
-    each_is_told_once(&receiver, &mut posted, &BEGAN).await?;
+    for states in [ENDED, BEGAN] {
+        notices.posted_once(told, states).await?;
+        notices.mailed_once(told, states).await?;
+    }
     cluster.finish().await
 }
 
 #[tokio::test]
 async fn a_healthy_installation_has_no_problem() -> anyhow::Result<()> {
-    let receiver = Receiver::start().await?;
-    let (mut cluster, second) = start(&receiver).await?;
+    let mut notices = Notices::start().await?;
+    let (mut cluster, second) = start(&notices).await?;
     cluster.stack()?.start_worker("worker-2")?;
     let sender = second.clone().with_key(cluster.key(0)?)?;
     // Longer than the delay of every kind that such mail could raise.
     let end = Instant::now() + Duration::from_secs(sized(75, 3600));
+    let is_restarting = Cell::new(true);
     let sending = async {
-        for number in (0..).take_while(|_| Instant::now() < end) {
+        for number in (0..).take_while(|_| Instant::now() < end || is_restarting.get()) {
             let to = match number % 25 {
                 0 => format!("bounce+{number}@gmail.example"),
                 1 => format!("ann{number}@down.example"),
@@ -119,14 +124,19 @@ async fn a_healthy_installation_has_no_problem() -> anyhow::Result<()> {
         }
         Ok(())
     };
-    tokio::try_join!(sending, restart_one_by_one(&mut cluster))?;
+    let restarting = async {
+        restart_one_by_one(&mut cluster).await?;
+        is_restarting.set(false);
+        anyhow::Ok(())
+    };
+    tokio::try_join!(sending, restarting)?;
     assert_eq!(cluster.admin()?.current_problems().await?, []);
-    ensure!(receiver.take("slack").is_empty(), "a notice was sent");
+    ensure!(notices.posted().is_empty(), "a notice was sent");
     cluster.finish().await
 }
 
-/// Every service, and the administrator's client for a second ingest. `receiver` plays Slack.
-async fn start(receiver: &Receiver) -> anyhow::Result<(Cluster, Api)> {
+/// Every service, and the administrator's client for a second ingest.
+async fn start(notices: &Notices) -> anyhow::Result<(Cluster, Api)> {
     let setup = setup().tenant("globex").with_postgres().saying_anything().configured(|config| {
         let refusal = format!(
             "rcpt first {BLOCKED}: say 554 5.7.1 Service unavailable: client host blocked using zen.spamhaus.org"
@@ -136,7 +146,11 @@ async fn start(receiver: &Receiver) -> anyhow::Result<(Cluster, Api)> {
         // The simulator's DNS is not signed, which is a problem.
         config.delivery.tls.dane = DaneMode::Off;
         config.delivery.retry_delays = vec!["1h".into()];
-        config.notices.slack_url = receiver.url("slack");
+        notices.subscribe(config);
+        if sized(true, false) {
+            // Mail that nothing waits for would be sent at a random moment of the incidents.
+            config.notices.contacts.clear();
+        }
     });
     let mut cluster = setup.start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
@@ -153,48 +167,6 @@ async fn block_the_source(cluster: &mut Cluster) -> anyhow::Result<Operator> {
     }
     api.has_event(&operator.id, EventKind::Deferred).await?;
     Ok(operator)
-}
-
-/// Waits until `api` sees exactly these problems.
-async fn lists(api: &Api, expected: &[(&str, &str)]) -> anyhow::Result<()> {
-    let mut found = Vec::new();
-    let listed = eventually("the list is right", PATIENCE, async || {
-        found = api.current_problems().await?;
-        let has = |(id, words): &(&str, &str)| {
-            found
-                .iter()
-                .any(|problem| problem.id.starts_with(id) && problem.summary.contains(words))
-        };
-        Ok((found.len() == expected.len() && expected.iter().all(has)).then_some(()))
-    })
-    .await;
-    listed.with_context(|| format!("expected {expected:?}, found {found:#?}"))
-}
-
-/// In `make proof`, waits until Slack has had each incident in one of these `states`. `posted` collects all its lines.
-async fn each_is_told_once(
-    receiver: &Receiver,
-    posted: &mut Vec<String>,
-    states: &[&str],
-) -> anyhow::Result<()> {
-    if sized(true, false) {
-        return Ok(());
-    }
-    let told = eventually("each incident is told", NOTICE_TIME, async || {
-        for hook in receiver.take("slack") {
-            let message = hook.objects().remove(0);
-            posted.extend(message["text"].as_str().unwrap_or_default().lines().map(str::to_owned));
-        }
-        let counts = INCIDENTS.map(|(_, words)| {
-            let lines = posted.iter().filter(|line| line.contains(words));
-            lines.filter(|line| states.iter().any(|state| line.starts_with(*state))).count()
-        });
-        Ok(Some(counts).filter(|counts| !counts.contains(&0)))
-    })
-    .await;
-    let counts = told.with_context(|| format!("{states:?} in {posted:#?}"))?;
-    ensure!(counts.iter().all(|count| *count == 1), "{counts:?} of {states:?} in {posted:#?}");
-    Ok(())
 }
 
 async fn every_tool_shows_them(cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -223,7 +195,11 @@ async fn every_tool_shows_them(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 async fn restart_one_by_one(cluster: &mut Cluster) -> anyhow::Result<()> {
     for name in ["feedback", "events", "worker-1", "worker-2", "ingest"] {
-        sleep(Duration::from_secs(3)).await;
+        let before = cluster.ledger()?.len();
+        eventually("mail flows", PATIENCE, async || {
+            Ok((cluster.ledger()?.len() >= before + 10).then_some(()))
+        })
+        .await?;
         cluster.take(name)?.stop(PATIENCE).await?;
         match name {
             "feedback" => cluster.stack()?.start_feedback().await?,

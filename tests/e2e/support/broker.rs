@@ -145,6 +145,14 @@ pub(crate) async fn seal_stream(url: &str, name: &str) -> anyhow::Result<()> {
     sealed.map(drop).with_context(|| format!("seal {name}"))
 }
 
+/// Makes the stream `name` refuse messages of more than `bytes`. -1 is no limit.
+pub(crate) async fn limit_messages(url: &str, name: &str, bytes: i32) -> anyhow::Result<()> {
+    let jetstream = connect(url).await?;
+    let config = jetstream.get_stream(name).await?.cached_info().config.clone();
+    let limited = jetstream.update_stream(Config { max_message_size: bytes, ..config }).await;
+    limited.map(drop).with_context(|| format!("limit {name}"))
+}
+
 /// Purges the stream `name`, as if its messages had expired.
 pub(crate) async fn empty_stream(url: &str, name: &str) -> anyhow::Result<()> {
     let stream = connect(url).await?.get_stream(name).await?;
