@@ -22,6 +22,7 @@ use x509_parser::pem::Pem;
 
 use super::deps::host_name;
 use crate::config::Config;
+use crate::local::disk::Space;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A disk with this many free bytes has enough, however large it is.
@@ -63,14 +64,7 @@ struct Look {
 struct Disk {
     path: String,
     bytes: Space,
-    /// Both are 0 if the file system has no limit.
     inodes: Space,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Space {
-    free: u64,
-    total: u64,
 }
 
 impl Machine {
@@ -142,13 +136,9 @@ impl Machine {
     fn disks(&self) -> Vec<Disk> {
         let mut devices = HashSet::new();
         let disks = self.disks.iter().filter_map(|path| {
-            let (device, disk) = (path.metadata().ok()?.dev(), rustix::fs::statvfs(path).ok()?);
-            let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-            devices.insert(device).then(|| Disk {
-                path: path.display().to_string(),
-                bytes: Space { free: bytes(disk.f_bavail), total: bytes(disk.f_blocks) },
-                inodes: Space { free: disk.f_favail, total: disk.f_files },
-            })
+            let device = path.metadata().ok()?.dev();
+            let (bytes, inodes) = (Space::of(path).ok()?, Space::of_inodes(path).ok()?);
+            devices.insert(device).then(|| Disk { path: path.display().to_string(), bytes, inodes })
         });
         disks.collect()
     }
