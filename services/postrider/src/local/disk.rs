@@ -12,7 +12,7 @@ use crate::config::{MIN_LOG_BYTES, RawNats};
 /// The smallest useful storage of a nats-server, in bytes.
 const MIN_STORAGE: u64 = 64 << 20;
 
-/// The bytes of a disk.
+/// The bytes of a disk, or its inodes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Space {
     /// Without those that are reserved for root.
@@ -21,11 +21,17 @@ pub(crate) struct Space {
 }
 
 impl Space {
-    /// Reads that of the disk which has `path`.
+    /// Reads the bytes of the disk which has `path`.
     pub(crate) fn of(path: &Path) -> std::io::Result<Self> {
         let disk = rustix::fs::statvfs(path)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         Ok(Self { free: bytes(disk.f_bavail), total: bytes(disk.f_blocks) })
+    }
+
+    /// Reads its inodes. The total is 0 if its file system has no limit.
+    pub(crate) fn of_inodes(path: &Path) -> std::io::Result<Self> {
+        let disk = rustix::fs::statvfs(path)?;
+        Ok(Self { free: disk.f_favail, total: disk.f_files })
     }
 }
 
