@@ -74,7 +74,7 @@ pub struct RetryArgs {
 
 /// Flags that `resume` and `retry` share.
 #[derive(Debug, Args)]
-pub struct MailArgs {
+pub(crate) struct MailArgs {
     /// Mail for this provider.
     #[arg(long, default_value = "", value_name = "NAME")]
     provider: String,

@@ -4,7 +4,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use access::refusal::{Reason, Refusal};
 use bytes::Bytes;
