@@ -21,7 +21,7 @@ pub(crate) fn page(status: &Status) -> Page {
 /// Stands in for the part of a page whose call has failed.
 pub(crate) fn block(status: &Status) -> Html {
     let remedy = match status.code() {
-        Code::PermissionDenied | Code::Unauthenticated => "Log in with a key that allows this",
+        Code::PermissionDenied | Code::Unauthenticated => "This needs another role or key",
         Code::NotFound => "There is nothing here",
         Code::InvalidArgument | Code::OutOfRange | Code::AlreadyExists => {
             "Correct it, and try again"

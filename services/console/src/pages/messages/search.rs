@@ -95,6 +95,7 @@ fn account(visit: &Visit, told: &[Reading], untried: &[Reading]) -> Html {
             format!(", in the tenant {}", visit.tenant)
         }
     };
+    let when = if what.is_empty() { when.trim_start_matches(',').to_owned() } else { when };
     let others = Html::all(others.into_iter().map(|other| html!(" {}.", other)));
     html!("Searched for mail{}{}{}.{}", what, when, whose, others)
 }
