@@ -6,6 +6,7 @@ use api::json::short;
 use api::v1::{CreateLoginLinkRequest, LoginLink, RemoveUserRequest, Role, SetUserRequest, User};
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Deserialize;
+use serde_json::json;
 
 use crate::client::{ApiClient, CommonArgs};
 use crate::print::{Cell, Column, Table, local_time, print, print_stderr};
@@ -112,7 +113,11 @@ pub(crate) async fn run(args: &UserArgs) -> anyhow::Result<ExitCode> {
         UserCommand::Remove { address, tenant, common } => {
             let request = RemoveUserRequest { tenant: tenant.clone(), user: address.clone() };
             let call = async |client: &ApiClient| client.users().remove_user(request).await;
-            common.run(call, |_, output| output.removed(address)).await
+            let text = match tenant.as_str() {
+                "" => format!("removed {address}"),
+                tenant => format!("removed {address} from {tenant}"),
+            };
+            common.run(call, |_, output| output.line(&text, json!({ "removed": address }))).await
         }
     }
 }
