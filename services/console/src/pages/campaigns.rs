@@ -6,10 +6,8 @@ mod state;
 use std::cmp::Reverse;
 
 use api::v1::{
-    Dimension, GetCampaignActivityRequest, ListSuspensionsRequest, Scope, Selection,
-    StatisticsRequest, StatisticsRow, Suspension,
+    Dimension, GetCampaignActivityRequest, Scope, Selection, StatisticsRequest, StatisticsRow,
 };
-use tonic::Status;
 
 use self::state::Campaign;
 use super::{Outcome, overview, queue, statistics};
@@ -17,9 +15,7 @@ use crate::problem;
 use crate::query::term;
 use crate::report::{Report, log_warnings};
 use crate::view::Column::{Label, Main};
-use crate::view::{
-    Card, Html, Icon, Look, Page, Url, ago, code, columns, empty, link, stack, status,
-};
+use crate::view::{Card, Html, Icon, Look, Page, Url, ago, code, columns, empty, link, stack};
 use crate::visit::Visit;
 
 const MAX_CAMPAIGNS: i32 = 200;
@@ -38,8 +34,11 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         limit: MAX_CAMPAIGNS,
         ..Default::default()
     };
-    let (answer, suspensions, standing) =
-        tokio::join!(report.ask(request), suspensions(&visit), overview::standing(&visit));
+    let (answer, suspensions, standing) = tokio::join!(
+        report.ask(request),
+        queue::all_suspensions(&visit),
+        overview::standing(&visit)
+    );
     let answer = match answer {
         Ok(answer) => answer,
         Err(status) => {
@@ -52,7 +51,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     campaigns.sort_by_key(|campaign| Reverse(campaign.began.map(|at| (at.seconds, at.nanos))));
     let groups = Vec::from_iter(campaigns.into_iter().map(|campaign| {
         let name = link(url(&visit, &campaign.name), stack(&campaign.name, &campaign.subject));
-        let state = stack(status(campaign.state()), ago(campaign.began, visit.now));
+        let state = stack(campaign.badge(), ago(campaign.began, visit.now));
         (vec![name, state], term("campaign", &campaign.name), campaign.counts)
     }));
     let advice = html!(
@@ -83,7 +82,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let (whole, providers, suspensions, activity) = tokio::join!(
         report.by(Dimension::Campaign),
         report.by(Dimension::Provider),
-        suspensions(&visit),
+        queue::all_suspensions(&visit),
         log.get_campaign_activity(request)
     );
     let page = Page::new(&name).below("Campaigns", visit.url("/campaigns"));
@@ -102,7 +101,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let providers =
         report.groups("Provider", "provider", providers?.rows, |row| row.provider.clone());
     let page = page
-        .badge(status(campaign.state()))
+        .badge(campaign.badge())
         .lead(&campaign.subject)
         .actions(controls(&visit, &campaign))
         .with_all(log_warnings(whole.coverage.as_ref()))
@@ -114,11 +113,6 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         .with(columns(report.bounce_reasons(total), statistics::delivery_times(total)));
     let is_live = campaign.waiting() > 0 && total.recipients <= MAX_LIVE_RECIPIENTS;
     Ok(if is_live { page.live() } else { page }.into())
-}
-
-async fn suspensions(visit: &Visit) -> Result<Vec<Suspension>, Status> {
-    let listed = visit.api.operations().list_suspensions(ListSuspensionsRequest {}).await?;
-    Ok(listed.into_inner().suspensions)
 }
 
 fn controls(visit: &Visit, campaign: &Campaign) -> Vec<Html> {

@@ -6,6 +6,7 @@ use api::json::short;
 use api::v1::{Caller, Role, WhoAmIRequest};
 use clap::Args;
 
+use super::user::role_name;
 use crate::client::{ApiClient, CommonArgs};
 use crate::print::{local_time, print};
 
@@ -28,12 +29,7 @@ fn to_text(caller: &Caller) -> String {
     match caller.role() {
         Role::Unspecified => {}
         Role::Operator => return format!("{name}; role operator"),
-        role => {
-            return format!(
-                "{name} of tenant {tenant}; role {}",
-                short(role.as_str_name(), "ROLE_")
-            );
-        }
+        role => return format!("{name} of tenant {tenant}; role {}", role_name(role)),
     }
     if caller.is_admin {
         return format!("admin key {name}");
