@@ -17,6 +17,7 @@ use model::{ByteSize, Timestamp};
 
 use crate::local::disk::Space;
 
+/// The name of a backup until it is complete.
 const UNFINISHED: &str = ".unfinished";
 /// An erased address must not stay in a backup for long.
 const MAX_AGE: SignedDuration = SignedDuration::from_hours(30 * 24);
