@@ -152,13 +152,16 @@ async fn publish(
 /// Times searches. Each run asks for another message, so that it does not find the pages of the run before.
 async fn search(client: &ApiClient, mail: &Mail) -> anyhow::Result<()> {
     type Fill = fn(&mut SearchRequest, &Mail, usize);
-    let searches: [(&str, usize, usize, Fill); 5] = [
+    let searches: [(&str, usize, usize, Fill); 6] = [
         ("a recipient's mail", 100, MAIL_PER_RECIPIENT, |ask, mail, number| {
             ask.recipient = mail.recipient(number);
         }),
         ("the beginning of an address", 100, MAIL_PER_RECIPIENT, |ask, mail, number| {
             ask.recipient_prefix = mail.recipient(number);
             ask.recipient_prefix.pop();
+        }),
+        ("a beginning that all addresses have", 20, 100, |ask, _, _| {
+            ask.recipient_prefix = "customer".into();
         }),
         ("the newest 100", 20, 100, |_, _, _| {}),
         ("one subject among all", 5, 1, |ask, _, number| {

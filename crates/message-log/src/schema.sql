@@ -48,7 +48,7 @@ CREATE TABLE mail (
   opens integer NOT NULL,
   clicks integer NOT NULL,
   bytes integer GENERATED ALWAYS AS (
-    530 + 6 * octet_length(tenant) + 2 * octet_length(campaign) + octet_length(recipient) + 9 * octet_length(
+    550 + 6 * octet_length(tenant) + 2 * octet_length(campaign) + octet_length(recipient) + 9 * octet_length(
       recipient || from_domain || list || tags::text || from_address || subject || header_message_id || api_key
       || original_recipient || state_event || bounce_class || provider || source
     ) / 8
@@ -61,6 +61,8 @@ CREATE INDEX ON mail (recipient_key, accepted_at);
 CREATE INDEX ON mail ((lower(recipient)) COLLATE "C", tenant);
 CREATE INDEX ON mail (hashtext(header_message_id)) WHERE header_message_id <> '';
 CREATE INDEX ON mail (tenant, accepted_at) WHERE recipient <> '';
+-- The newest mail of all tenants. Its condition is written differently, so that no query about one tenant uses it.
+CREATE INDEX ON mail (accepted_at) WHERE recipient > '';
 CREATE INDEX ON mail (tenant, campaign, accepted_at) WHERE recipient <> '' AND campaign <> '';
 -- The few rows that people look for most.
 CREATE INDEX ON mail (tenant, accepted_at) WHERE recipient <> '' AND (state <> 'delivered' OR complained OR unsubscribed);

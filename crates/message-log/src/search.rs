@@ -1,6 +1,7 @@
 //! Finds mail, and its events.
 
 pub(crate) mod events;
+mod indexes;
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -9,12 +10,9 @@ use model::{Domain, JobId, MessageId, RecipientKey, Tenant};
 use uuid::Uuid;
 
 use crate::filter::Conditions;
-use crate::mail::{COLUMNS, Columns, job_uuid, key_number};
+use crate::mail::{COLUMNS, Columns, job_uuid};
 use crate::text::{clean, day_of, storable};
 use crate::{Coverage, Filter, LogError, Mail, MessageLog};
-
-/// A shorter beginning of an address is so common that the newest mail has it, too.
-const SELECTIVE_PREFIX_CHARS: usize = 3;
 
 /// What to find. All fields must match, and `None` matches all mail.
 #[derive(Debug, Clone, Default)]
@@ -120,18 +118,21 @@ impl MessageLog {
         tenant: Option<&Tenant>,
         search: &Search,
     ) -> Result<Found, LogError> {
-        let conditions = search.conditions(tenant);
-        let (sql, limit) = (&conditions.sql, search.limit);
-        let query = format!(
-            "SELECT found.*, (SELECT payload FROM event
-                              WHERE (job, id, tenant, day) = (found.job, state_event, found.tenant, found.day))
-             FROM (SELECT {COLUMNS} FROM mail WHERE {sql} ORDER BY accepted_at DESC, job DESC LIMIT {limit}) found
-             ORDER BY accepted_at DESC, job DESC"
-        );
         self.read(tenant, async |client| {
             let client: &tokio_postgres::Client = &client;
             // First the coverage, so that the results have at least what it promises.
             let coverage = self.coverage(client, tenant, search.since, search.until).await?;
+            let mut conditions = search.conditions(tenant);
+            if search.has_common_prefix(client, tenant).await? {
+                indexes::allow_by_time(&mut conditions, tenant);
+            }
+            let (sql, limit) = (&conditions.sql, search.limit);
+            let query = format!(
+                "SELECT found.*, (SELECT payload FROM event
+                                  WHERE (job, id, tenant, day) = (found.job, state_event, found.tenant, found.day))
+                 FROM (SELECT {COLUMNS} FROM mail WHERE {sql} ORDER BY accepted_at DESC, job DESC LIMIT {limit}) found
+                 ORDER BY accepted_at DESC, job DESC"
+            );
             let mut mail = Vec::new();
             for row in client.query(&query, &conditions.values()).await? {
                 let mut columns = Columns::of(&row);
@@ -247,7 +248,7 @@ impl Search {
             let after = format!("accepted_at <= {time} AND (accepted_at < {time} OR job < ?)");
             all.add(&after, Some(job_uuid(job)));
         }
-        self.choose_index(&mut all);
+        self.choose_index(&mut all, tenant);
         if let Some(Recipient::At(domain)) = &self.recipient {
             let suffix = format!("%@{}", domain.to_string().replace('_', "\\_"));
             all.add_text("lower(recipient) LIKE ?", Some(&suffix));
@@ -264,29 +265,6 @@ impl Search {
         let bounced = format!("{} AND bounce_class = ?", Status::Bounced.condition());
         all.add_text(&bounced, self.bounce_class.as_deref());
         all
-    }
-
-    /// The indexes by time cover only rows with a recipient. A search by address, by its beginning or by Message-ID finds
-    /// no other rows, and does not say so. Then the planner cannot prefer those indexes to the right one.
-    fn choose_index(&self, all: &mut Conditions) {
-        let key = match self.recipient {
-            Some(Recipient::Key(key)) => Some(key_number(key)),
-            Some(Recipient::At(_)) | None => None,
-        };
-        all.add("recipient_key = ?", key);
-        all.add_text(
-            "header_message_id <> '' AND hashtext(header_message_id) = hashtext(?) AND header_message_id = ?",
-            self.header_message_id.as_deref(),
-        );
-        all.add("(message = ? OR job = ?)", self.id.map(|id| Uuid::from_bytes(*id.as_bytes())));
-        let prefix = self.recipient_prefix.as_deref();
-        // No character sorts after U+10FFFF.
-        let begins = r#"lower(recipient) COLLATE "C" >= lower(?) AND lower(recipient) COLLATE "C" < lower(?) || chr(1114111)"#;
-        all.add_text(begins, prefix);
-        let is_selective = prefix.is_some_and(|it| it.chars().count() >= SELECTIVE_PREFIX_CHARS);
-        if key.is_none() && self.header_message_id.is_none() && !is_selective {
-            all.and("recipient <> ''");
-        }
     }
 }
 
