@@ -183,6 +183,10 @@ async fn a_copy_is_a_new_message(cluster: &Cluster, acme: &Api, id: &str) -> any
         eventually("the content is kept", PATIENCE, async || Ok(resend(acme, id).await.ok()))
             .await?;
     assert!(resend(acme, id).await?.replayed);
+    // Support must not be able to take the key of an application's message.
+    let same_key =
+        SubmitRequest { idempotency_key: format!("again/{id}"), ..letter("eve@gmail.example") };
+    assert!(!acme.submit(same_key).await?.replayed);
     acme.has_event(&copy.message_id, EventKind::Delivered).await?;
     let arrived = ledger(cluster, ANN)?;
     assert!(arrived.len() == 2 && arrived[0].message_id != arrived[1].message_id, "{arrived:?}");

@@ -52,7 +52,16 @@ pub(super) async fn copy(
     if options.has_placeholders {
         return Err(not_kept("it was personalized, and the recipient's values are not kept"));
     }
-    Ok(submission(mail, &kept.raw, options, request.idempotency_key))
+    Ok(submission(mail, &kept.raw, options, own_key(&request.idempotency_key)))
+}
+
+/// An idempotency key that no submission has. Otherwise a caller without the scope `send` could take the key of an
+/// application's next message, which would then be refused for a day.
+fn own_key(given: &str) -> String {
+    match given {
+        "" => String::new(),
+        given => MessageId::derived(&[RESEND_TAG.as_bytes(), given.as_bytes()]).to_string(),
+    }
 }
 
 /// The only job of `id`, if it has ended.
