@@ -90,10 +90,9 @@ impl Sender {
         else {
             return Ok(());
         };
-        let Some((tenant, _)) = self.staff.people.roles(&person).into_iter().next() else {
-            return Ok(());
-        };
-        if person.last_login_at.is_none() && !self.first_mails.admit(tenant, now) {
+        // Any of her tenants will do. Otherwise a hostile owner could add her first, and use up his own share.
+        let mut tenants = self.staff.people.roles(&person).into_iter().map(|(tenant, _)| tenant);
+        if person.last_login_at.is_none() && !tenants.any(|it| self.first_mails.admit(it, now)) {
             return Ok(());
         }
         let link = Token::link(id, now);
