@@ -151,6 +151,7 @@ async fn a_backup_restores_on_an_empty_machine(machine: &mut Machine) -> anyhow:
     let sent = machine.attempt(send).await?.json()?;
     let waiting = sent["message_id"].as_str().context("no message id")?;
     machine.until("postrider log", "waits@").await?;
+    machine.run("postrider user add sam@shop.example --role support").await?;
     machine.run("postrider backup postrider.backup").await?;
     assert_eq!(machine.file("postrider.backup").metadata()?.permissions().mode() & 0o777, 0o600);
     let secrets = secrets_of(machine)?;
@@ -171,6 +172,8 @@ async fn a_backup_restores_on_an_empty_machine(machine: &mut Machine) -> anyhow:
         );
     }
     assert_eq!(secrets_of(machine)?, secrets);
+    let people = machine.run("postrider user list").await?;
+    ensure!(people.contains("sam@shop.example") && people.contains("support"), "{people}");
 
     machine.run("postrider resume --domain yahoo.example").await?;
     machine
