@@ -122,12 +122,12 @@ pub(crate) async fn log_out(
             let cookie = [(header::SET_COOKIE, Cookie::Session.removal())];
             (cookie, show(&app, StatusCode::SERVICE_UNAVAILABLE, "", problem)).into_response()
         }
-        Ok(()) | Err(_) => ask_for_key(""),
+        Ok(()) | Err(_) => to_login_page(""),
     }
 }
 
 /// Removes the cookie, and leads to the login page. After the login, the browser goes on to `next`.
-pub(crate) fn ask_for_key(next: &str) -> Response {
+pub(crate) fn to_login_page(next: &str) -> Response {
     let login = Url::new("/login").with_some("next", if_short(next));
     let cookie = [(header::SET_COOKIE, Cookie::Session.removal())];
     (cookie, Redirect::to(login.as_ref())).into_response()
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_long_url_is_not_repeated() {
-        let location = |next: &str| ask_for_key(next).headers()[header::LOCATION].len();
+        let location = |next: &str| to_login_page(next).headers()[header::LOCATION].len();
         assert!(location("/messages") > "/login".len());
         assert_eq!(location(&"/".repeat(MAX_NEXT_BYTES + 1)), "/login".len());
     }

@@ -125,7 +125,7 @@ async fn serve(app: Arc<App>, request: Request, handler: impl Handler) -> Respon
     let visit = match Visit::begin(app, request).await {
         Ok(visit) => visit,
         Err(status) if status.code() == Code::Unauthenticated => {
-            return login::ask_for_key(&back.unwrap_or_default());
+            return login::to_login_page(&back.unwrap_or_default());
         }
         Err(status) => return frame::bare(problem::page(&status)),
     };
