@@ -48,14 +48,18 @@ class Trap(http.server.ThreadingHTTPServer):
         return True
 
 
-def refusing_server(text):
-    """Starts a mail server that refuses every recipient with `text`, and returns its address."""
+def refusing_server(recipient, text):
+    """Starts a mail server that refuses `recipient` with `text`, and returns its address. It takes all other mail."""
 
     class Handler(socketserver.StreamRequestHandler):
         def handle(self):
             self.wfile.write(b"220 hostile.example\r\n")
             for line in self.rfile:
-                self.wfile.write(f"550 5.1.1 {text}\r\n".encode() if line.startswith(b"RCPT") else b"250 ok\r\n")
+                if line == b"DATA\r\n":
+                    self.wfile.write(b"354 go on\r\n")
+                    while self.rfile.readline() not in (b".\r\n", b""):
+                        pass
+                self.wfile.write(f"550 5.1.1 {text}\r\n".encode() if f"<{recipient}>".encode() in line else b"250 ok\r\n")
 
     socketserver.ThreadingTCPServer.daemon_threads = True
     server = socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler)
@@ -173,27 +177,27 @@ def support_finishes_its_job(sam):
     expect(sam.page.get_by_role("button", name="Log out")).to_be_visible()
 
     address, today = "ann.lee@gmail.example", lambda: sam.page.evaluate("new Date().toLocaleDateString('sv')")
-    relay = refusing_server("No such user")
+    relay = refusing_server(address, "No such user")
     call("POST /v1/sources", {"source": {"name": "refusing", "relay": relay, "tls": "opportunistic"}}, ADMIN_KEY)
     call("PUT /v1/pool-rules", {"rules": [{"pool": "refusing", "domain": "gmail.example"}]}, ADMIN_KEY)
 
-    def ends_as(to, subject):
+    def last_event(to, subject):
         message = send(to, subject)
-        state = lambda: call(f"GET /v1/messages/{message}")["jobs"][0]["state"]
-        eventually("the message was tried", lambda: state() != "queued")
-        return state()
+        job = lambda: call(f"GET /v1/messages/{message}")["jobs"][0]
+        eventually("the message has ended", lambda: job()["state"] in ("delivered", "bounced"))
+        return job()["events"][-1]
 
     # Workers follow a rule within seconds.
-    probes = (f"probe{number}@gmail.example" for number in range(1000))
-    eventually("mail is refused", lambda: ends_as(next(probes), "Probe") == "bounced")
+    is_relayed = lambda: last_event("probe@gmail.example", "Probe")["hop"]["source"] == "refusing"
+    eventually("mail takes the relay", is_relayed)
     first_day = today()
-    assert ends_as(address, "Reset your password") == "bounced"
+    assert last_event(address, "Reset your password")["kind"] == "bounced"
     call("PUT /v1/pool-rules", {"rules": []}, ADMIN_KEY)
-    eventually("mail arrives again", lambda: ends_as(next(probes), "Probe") == "delivered")
+    eventually("mail leaves the relay out", lambda: not is_relayed())
 
-    sam.open("/messages?q=" + quote("ann.l 2001-01-01"))
+    sam.open("/messages?q=" + quote("ann 2001-01-01"))
     sam.sees("No messages found")
-    sam.sees("addresses that begin with “ann.l”, or whose subject contains “ann.l”, accepted on Jan 1, 2001 (Pacific/Auckland)")
+    sam.sees("addresses that begin with “ann”, or whose subject contains “ann”, accepted on Jan 1, 2001 (Pacific/Auckland)")
     sam.open("/messages?q=" + quote(f"ann {first_day}..{today()}"))
     sam.reloads_until(address)
     with sam.page.expect_download() as export:
@@ -282,7 +286,7 @@ def hostile_texts_are_only_text(admin, trap):
     admin.open("/webhooks/trap")
     admin.press("Send a test")
     admin.sees("The endpoint answered with 500")
-    call("POST /v1/sources", {"source": {"name": "hostile", "relay": refusing_server(hostile), "tls": "opportunistic"}}, ADMIN_KEY)
+    call("POST /v1/sources", {"source": {"name": "hostile", "relay": refusing_server("eve@hostile.example", hostile), "tls": "opportunistic"}}, ADMIN_KEY)
     call("PUT /v1/pool-rules", {"rules": [{"pool": "hostile", "domain": "hostile.example"}]}, ADMIN_KEY)
 
     def refused_message():
