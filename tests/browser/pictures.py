@@ -71,7 +71,6 @@ def send_samples():
     invoice = {"filename": "Invoice 48412.pdf", "content_type": "application/pdf", "content": "JVBERi0xLjcK" * 2000}
     waiting = send("full@yahoo.example", "Your receipt for order 48412", html=HTML, attachments=[invoice], tags={"order": "48412"})
     eventually("the message waits", lambda: ledger("full@yahoo.example"))
-    call("PUT /v1/warm-ups/default", {"first_stage": 6}, ADMIN_KEY)
     send("ann@gmail.example", "Welcome to the shop")
     return waiting
 
@@ -94,7 +93,7 @@ def add_campaigns():
     """One that is read, one that the guard pauses, and one for next week."""
     people = [f"{random.choice(NAMES)}.{number}@{random.choice(DOMAINS)}" for number in range(1000, 1460)]
     send_campaign("spring-sale", "Spring starts here", people[:120] + ["full+1@yahoo.example", "bounce+1@gmail.example"])
-    send_campaign("old-list", "We miss you", people[120:320] + [f"bounce+{number}@gmail.example" for number in range(1000, 1060)])
+    send_campaign("old-list", "We miss you", [f"bounce+{number}@gmail.example" if number % 4 == 0 else people[number] for number in range(120, 320)])
     eventually("the guard pauses the list", lambda: call("GET /v1/suspensions")["suspensions"])
     send_campaign("old-list", "We miss you", people[320:420])
     send_campaign("new-year", "Happy new year", people[420:], send_at=(datetime.now(timezone.utc) + timedelta(days=5)).isoformat())
@@ -115,6 +114,7 @@ def read_campaign():
 
 def take_all(page, waiting, directory):
     add_campaigns()
+    call("PUT /v1/warm-ups/default", {"first_stage": 6}, ADMIN_KEY)
     for name, role in [("olga", "owner"), ("sam", "support"), ("vera", "viewer")]:
         call(f"PUT /v1/users/{name}@shop.example", {"tenant": "default", "role": role}, ADMIN_KEY)
     dead = call("GET /v1/log?statuses=bounced&bounce_class=invalid_recipient")["entries"][0]
