@@ -45,7 +45,8 @@ def admin(route, body=None):
     request = urllib.request.Request(f"{URL}/ghost/api/admin{path}", body and json.dumps(body).encode(), headers, method=method)
     try:
         with session.open(request) as answer:
-            return json.load(answer) if "json" in answer.headers.get("Content-Type", "") else {}
+            content = answer.read()  # Ghost has saved a session only when its answer ends.
+            return json.loads(content) if "json" in answer.headers.get("Content-Type", "") else {}
     except urllib.error.HTTPError as error:
         raise OSError(f"{route}: {error.read()[:500]}") from None
 
