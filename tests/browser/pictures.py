@@ -33,6 +33,7 @@ SUBJECTS = ["Your receipt for order {}", "Order {} is on its way", "Reset your p
 CAMPAIGNS = {"winter-sale": ("The winter sale starts today", [0, 1]), "newsletter-51": ("What is new this week", [7]), "gift-guide": ("Ten gifts under 50 euros", [14, 21])}
 HTML = """<body style="margin:0;padding:40px;background:#f4f4f5;font:15px/1.6 sans-serif"><div style="max-width:480px;margin:auto;padding:32px;background:#fff;border-radius:12px">
 <h2>Thank you, Ann</h2><p>We have received your order, and will ship it tomorrow.</p><p><a href="https://shop.example/orders">See your order</a></p></div>"""
+BULK = {"class": "bulk", "headers": {"List-Unsubscribe": "<https://shop.example/unsubscribe>"}}
 SALE = """<p><a href="https://shop.example/sale">The sale</a> <a href="https://shop.example/sale/boots?from=newsletter">Boots</a> <a href="https://shop.example/stores">Stores</a></p>"""
 
 # The charts need a month, and the trial is a minute old. So today's counts are copied to earlier days, in varying amounts, and get opens and clicks.
@@ -45,7 +46,7 @@ SELECT counts.tenant, date_trunc('day', hour) - ago * interval '1 day', series, 
        sum(recipients * amount * CASE measure WHEN 'bounced' THEN trouble WHEN 'complained' THEN trouble / 6 ELSE 1 END)
 FROM counts JOIN series ON id = series JOIN days USING (campaign) GROUP BY 1, 2, 3, 4, 5, 6, 7 ON CONFLICT DO NOTHING;
 INSERT INTO counts (tenant, hour, series, provider, source, measure, detail, recipients)
-SELECT tenant, hour, series, provider, source, name, '', sum(recipients * share) FROM counts, (VALUES ('opened', 0.43), ('clicked', 0.08)) AS shares (name, share)
+SELECT tenant, hour, series, provider, source, name, '', sum(recipients * share) FROM counts, (VALUES ('opened', 0.43), ('clicked', 0.08), ('unsubscribed', 0.002)) AS shares (name, share)
 WHERE measure = 'delivered' GROUP BY 1, 2, 3, 4, 5, 6 ON CONFLICT DO NOTHING;
 INSERT INTO series SELECT tenant, day - ago, id, from_domain, campaign, class, tags FROM series JOIN days USING (campaign) ON CONFLICT DO NOTHING;
 """
@@ -54,7 +55,6 @@ INSERT INTO series SELECT tenant, day - ago, id, from_domain, campaign, class, t
 def send_samples():
     """Returns the id of a message that waits."""
     random.seed(1)
-    call("POST /v1/webhooks", {"name": "shop", "settings": {"url": "http://127.0.0.1:9/postrider", "kinds": ["bounced", "complained"]}})
     call("POST /v1/keys", {"tenant": "default", "name": "support", "scopes": ["read", "content"]}, ADMIN_KEY)
     call("POST /v1/domains", {"name": "news.example"})
     call("POST /v1/tenants", {"name": "globex", "quotas": {"messages_per_day": 500000}}, ADMIN_KEY)
@@ -64,10 +64,10 @@ def send_samples():
         to = f"{name}{'.' if name in NAMES else '+'}{number}@{random.choice(DOMAINS)}"
         campaign = random.choice([*CAMPAIGNS, "", "", ""])
         subject = CAMPAIGNS[campaign][0] if campaign else random.choice(SUBJECTS).format(48000 + number)
-        mail.append((to, subject, {"campaign": campaign, "class": "bulk" if campaign else "transactional"}))
+        mail.append((to, subject, {"campaign": campaign, **BULK} if campaign else {}))
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda one: send(one[0], one[1], **one[2]), mail))
-    eventually("the mail was tried", lambda: call("GET /v1/statistics")["total"]["queued"] == 0 and ledger(mail[-1][0]))
+    eventually("the mail was tried", lambda: (total := call("GET /v1/statistics")["total"])["recipients"] >= len(mail) and total["queued"] == 0)
     invoice = {"filename": "Invoice 48412.pdf", "content_type": "application/pdf", "content": "JVBERi0xLjcK" * 2000}
     waiting = send("full@yahoo.example", "Your receipt for order 48412", html=HTML, attachments=[invoice], tags={"order": "48412"})
     eventually("the message waits", lambda: ledger("full@yahoo.example"))
@@ -85,7 +85,7 @@ def add_history():
 
 
 def send_campaign(name, subject, recipients, **more):
-    message = {"from": "news@shop.example", "subject": subject, "html": SALE, "campaign": name, "class": "bulk", **more}
+    message = {"from": "news@shop.example", "subject": subject, "html": SALE, "campaign": name, **BULK, **more}
     call("POST /v1/messages", {**message, "personalizations": [{"to": to} for to in recipients]})
 
 
@@ -113,6 +113,7 @@ def read_campaign():
 
 
 def take_all(page, waiting, directory):
+    call("POST /v1/webhooks", {"name": "shop", "settings": {"url": "http://127.0.0.1:9/postrider", "kinds": ["bounced", "complained"]}})
     add_campaigns()
     call("PUT /v1/warm-ups/default", {"first_stage": 6}, ADMIN_KEY)
     for name, role in [("olga", "owner"), ("sam", "support"), ("vera", "viewer")]:

@@ -14,8 +14,8 @@ use tonic::Status;
 
 use crate::query::term;
 use crate::view::{
-    Bar, Card, Chart, Html, Icon, Tone, Unit, Url, empty, notice, number, percent, tabs, tile,
-    tiles, time,
+    Bar, Card, Chart, Html, Icon, Layout, Tone, Unit, Url, empty, notice, number, percent, tabs,
+    tile, tiles, time,
 };
 use crate::visit::Visit;
 
@@ -184,6 +184,7 @@ impl<'a> Report<'a> {
         let note = format!("Recipients by the {period} in which their mail was accepted. {zone}");
         Card::new("Volume").note(note).with(Chart {
             unit: Unit::Count,
+            layout: Layout::Stacked,
             series: vec![
                 ("Delivered", Tone::Info),
                 ("Bounced", Tone::Bad),

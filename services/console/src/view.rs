@@ -40,12 +40,12 @@ mod url;
 use std::fmt;
 
 pub(crate) use self::blocks::{Card, Page, columns, empty, facts, notice, tabs, tile, tiles};
-pub(crate) use self::chart::{Bar, Chart, Unit};
+pub(crate) use self::chart::{Bar, Chart, Layout, Unit};
 pub(crate) use self::form::{Field, Form, Look};
 pub(crate) use self::icon::Icon;
 pub(crate) use self::inline::{
-    Tone, ago, badge, button, code, copyable, link, meter, muted, snippet, stack, status, tag,
-    time, with_times,
+    Tone, ago, badge, button, code, copyable, link, main_button, meter, muted, snippet, stack,
+    status, tag, time, with_times,
 };
 pub(crate) use self::table::{Column, Table};
 pub(crate) use self::text::{capital, count, number, percent, plain, sentence, size, span, words};

@@ -86,6 +86,8 @@ fn action(method: &str) -> String {
         _ if name.chars().filter(char::is_ascii_uppercase).count() > 1 => "",
         "Operations" | "Submission" | "Messages" => "Mail",
         "Erasure" => "Recipient",
+        "Webhooks" if name != "List" => "Webhook",
+        "Suppressions" if ["Add", "Remove"].contains(&name) => "Suppression",
         service => service,
     };
     let mut text = String::new();

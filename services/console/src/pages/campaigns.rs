@@ -98,6 +98,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let activity = activity.map(tonic::Response::into_inner);
     let pace = activity.as_ref().map_or(0.0, |activity| activity.deliveries_per_second);
     let total = &campaign.counts;
+    let has_results = total.queued < total.recipients;
     let providers =
         report.groups("Provider", "provider", providers?.rows, |row| row.provider.clone());
     let page = page
@@ -109,8 +110,11 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         .with(campaign.progress(&visit, pace))
         .with(report.tiles(total, None))
         .with_all(activity::cards(&visit, &report, &activity))
-        .with(Card::new("By provider").with(providers))
-        .with(columns(report.bounce_reasons(total), statistics::delivery_times(total)));
+        .with_all(has_results.then(|| Card::new("By provider").with(providers)))
+        .with_all(
+            has_results
+                .then(|| columns(report.bounce_reasons(total), statistics::delivery_times(total))),
+        );
     let is_live = campaign.waiting() > 0 && total.recipients <= MAX_LIVE_RECIPIENTS;
     Ok(if is_live { page.live() } else { page }.into())
 }

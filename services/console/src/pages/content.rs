@@ -71,7 +71,12 @@ pub(super) async fn card(visit: &Visit, view: &str) -> Card {
     let offers_images = title == "Preview" && !shows_images(visit);
     let cut = if content.is_truncated { "Only the beginning was kept." } else { "" };
     Card::new(title)
-        .note(html!("{} {} It is deleted {}.", note, cut, ago(content.kept_until, visit.now)))
+        .note(html!(
+            "{} {} The content is deleted {}.",
+            note,
+            cut,
+            ago(content.kept_until, visit.now)
+        ))
         .actions(offers_images.then(|| button(visit.here_with("images", "remote"), "Load images")))
         .actions([button(url.clone().segment("download"), "Download")])
         .with(attachments(&content, &url))

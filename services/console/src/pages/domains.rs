@@ -136,9 +136,9 @@ fn record(record: &DnsRecord, domain: &str) -> Card {
         .with(facts([
             ("Type", code(&record.r#type)),
             ("Name", copyable(&record.name)),
+            ("Short name", Html::all(short_name.map(copyable))),
             (if was_checked { "Expected" } else { "Value" }, Html::all(expected)),
             ("Priority", code(priority)),
-            ("Name without the domain", Html::all(short_name.map(copyable))),
             ("Found", found),
             ("Advice", sentence(&record.advice).into()),
             ("Remove after", time(record.remove_after)),

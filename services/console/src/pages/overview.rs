@@ -12,7 +12,7 @@ use crate::query::term;
 use crate::report::{Report, log_warnings, no_mail};
 use crate::view::Column::{Main, Number, Prose};
 use crate::view::{
-    Card, Chart, Html, Page, Table, Tone, Unit, badge, button, columns, link, meter, number,
+    Card, Chart, Html, Layout, Page, Table, Tone, Unit, badge, button, columns, link, meter, number,
 };
 use crate::visit::Visit;
 
@@ -82,12 +82,14 @@ fn rates(report: &Report<'_>, rows: &[StatisticsRow], policy: &GuardPolicy) -> H
     };
     let bounces = Chart {
         unit: Unit::Percent,
+        layout: Layout::Stacked,
         series: vec![("Bounced", Tone::Info)],
         bars: report.bars(rows, "bounced", |counts| share(counts.bounce_rate)),
         limit: None,
     };
     let complaints = Chart {
         unit: Unit::Percent,
+        layout: Layout::Stacked,
         series: vec![("Complaints", Tone::Info)],
         bars: report.bars(rows, "complained", |counts| share(counts.complaint_rate)),
         limit: policy.complaint_percent,

@@ -1,12 +1,14 @@
 //! The list of current problems, as the frame shows it: at the top of two pages, and as a count in the menu.
 
 use api::v1::{Problem, Severity};
+use model::Timestamp;
 
 use crate::story;
 use crate::view::{
     Html, Tone, Url, ago, badge, code, count, link, muted, notice, number, plain, with_times,
 };
 use crate::visit::Visit;
+use crate::zone::Zone;
 
 /// A notice for each problem.
 pub(crate) fn notices(visit: &Visit) -> Vec<Html> {
@@ -42,12 +44,12 @@ fn show(visit: &Visit, problem: &Problem) -> Html {
     };
     let text = html!(
         "{} {}<br>{} {}",
-        with_times(&problem.effect),
+        with_times(&in_zone(&problem.effect, &visit.zone)),
         with_code(&remedy),
         muted(html!("Began {}.{}", ago(problem.since, visit.now), owner)),
         link(url, name)
     );
-    notice(tone(problem), &plain(&problem.summary), text)
+    notice(tone(problem), &in_zone(&plain(&problem.summary), &visit.zone), text)
 }
 
 fn tone(problem: &Problem) -> Tone {
@@ -65,13 +67,38 @@ fn place(visit: &Visit, problem: &Problem) -> (Url, &'static str) {
         ("guard" | "source" | "blocklist", _) => (url("/reputation"), "Open Reputation"),
         ("domain", _) => (url("/domains").segment(&problem.subject), "Open the domain"),
         ("webhook", _) => (url("/webhooks").segment(&problem.subject), "Open the webhook"),
+        ("unsubscribe", _) => (url("/campaigns"), "Open Campaigns"),
         ("log", _) => (url("/statistics"), "Open Statistics"),
         _ => (url("/queue"), "Open Queue"),
     }
+}
+
+/// `text`, with each time such as "2027-01-31 09:00 UTC" as the viewer's clock shows it.
+fn in_zone(text: &str, zone: &Zone) -> String {
+    let convert = |piece: &str| -> Option<String> {
+        let start = piece.len().checked_sub("2027-01-31 09:00 UTC".len())?;
+        let (before, time) = piece.split_at_checked(start)?;
+        let time: Timestamp = format!("{}Z", time.strip_suffix(" UTC")?).parse().ok()?;
+        Some(format!("{before}{}", zone.format(time, "%b %-d, %H:%M")))
+    };
+    let pieces = text.split_inclusive(" UTC");
+    pieces.map(|piece| convert(piece).unwrap_or_else(|| piece.to_owned())).collect()
 }
 
 /// `text`, with the parts between backticks as code.
 fn with_code(text: &str) -> Html {
     let parts = text.split('`').enumerate();
     Html::all(parts.map(|(at, part)| if at % 2 == 1 { code(part) } else { part.into() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_has_the_times_of_its_viewer() {
+        let text = "It expires at 2027-01-31 23:30 UTC. Hours are those of UTC.";
+        let shown = in_zone(text, &Zone::named("+01:00").unwrap());
+        assert_eq!(shown, "It expires at Feb 1, 00:30. Hours are those of UTC.");
+    }
 }

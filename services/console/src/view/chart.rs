@@ -44,10 +44,19 @@ pub(crate) struct Bar {
     pub(crate) values: Vec<f64>,
 }
 
-/// Stacked bars, with a table of the same figures.
+/// Where the values of one period stand.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Layout {
+    /// On top of each other, because they are parts of a whole.
+    Stacked,
+    SideBySide,
+}
+
+/// Bars, with a table of the same figures.
 pub(crate) struct Chart {
     pub(crate) unit: Unit,
-    /// From the bottom up.
+    pub(crate) layout: Layout,
+    /// From the bottom up, or from the left.
     pub(crate) series: Vec<(&'static str, Tone)>,
     pub(crate) bars: Vec<Bar>,
     /// The value that no bar should pass. One that does is red.
@@ -74,14 +83,25 @@ struct Slot {
     /// Empty for most slots.
     label: String,
     readout: String,
-    /// The tone, the top and the height of each part of the bar.
-    parts: Vec<(Tone, f64, f64)>,
+    parts: Vec<Part>,
+}
+
+/// The rectangle of one value.
+struct Part {
+    tone: Tone,
+    x: f64,
+    y: f64,
+    width: f64,
+    height: f64,
 }
 
 impl From<Chart> for Html {
     fn from(chart: Chart) -> Self {
-        let sums = chart.bars.iter().map(|bar| bar.values.iter().sum::<f64>());
-        let highest = sums.fold(chart.limit.unwrap_or(Y_STEPS) * 1.1, f64::max);
+        let heights = chart.bars.iter().map(|bar| match chart.layout {
+            Layout::Stacked => bar.values.iter().sum::<f64>(),
+            Layout::SideBySide => bar.values.iter().copied().fold(0.0, f64::max),
+        });
+        let highest = heights.fold(chart.limit.unwrap_or(Y_STEPS) * 1.1, f64::max);
         let step = round_up(highest / Y_STEPS);
         let steps = (highest / step).ceil();
         let top = step * steps;
@@ -107,12 +127,20 @@ impl Chart {
     fn slot(&self, index: usize, top: f64) -> Slot {
         let bar = &self.bars[index];
         let (mut parts, mut floor, mut readout) = (Vec::new(), 100.0, bar.label.clone());
-        for (&(name, tone), &value) in self.series.iter().zip(&bar.values) {
+        let whole = self.slot_width() * BAR_WIDTH;
+        let left = (index as f64 + 0.5) * self.slot_width() - whole / 2.0;
+        let share = whole / self.series.len() as f64;
+        for (place, (&(name, tone), &value)) in self.series.iter().zip(&bar.values).enumerate() {
             if value > 0.0 {
                 let height = (100.0 * value / top).max(MIN_HEIGHT);
                 floor -= height;
                 let is_above = self.limit.is_some_and(|limit| value > limit);
-                parts.push((if is_above { Tone::Bad } else { tone }, floor, height));
+                let tone = if is_above { Tone::Bad } else { tone };
+                let (x, y, width) = match self.layout {
+                    Layout::Stacked => (left, floor, whole),
+                    Layout::SideBySide => (left + place as f64 * share, 100.0 - height, share),
+                };
+                parts.push(Part { tone, x, y, width, height });
                 readout += &format!(" · {name} {}", self.unit.exact(value));
             }
         }

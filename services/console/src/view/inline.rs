@@ -63,6 +63,11 @@ pub(crate) fn button(url: Url, text: &str) -> Html {
     html!(r#"<a class="button" href="{}">{}</a>"#, url, text)
 }
 
+/// A [`button`] for the next step on its page.
+pub(crate) fn main_button(url: Url, text: &str) -> Html {
+    html!(r#"<a class="button primary" href="{}">{}</a>"#, url, text)
+}
+
 pub(crate) fn muted(content: impl Into<Html>) -> Html {
     html!(r#"<span class="muted">{}</span>"#, content.into())
 }

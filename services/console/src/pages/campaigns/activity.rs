@@ -7,7 +7,7 @@ use tonic::Status;
 use crate::problem;
 use crate::report::Report;
 use crate::view::Column::{Main, Number, Prose};
-use crate::view::{Bar, Card, Chart, Html, Table, Tone, Unit, code, meter, number};
+use crate::view::{Bar, Card, Chart, Html, Layout, Table, Tone, Unit, code, meter, number};
 use crate::visit::Visit;
 
 const HOUR: i64 = 3600;
@@ -46,10 +46,11 @@ fn hours(visit: &Visit, report: &Report<'_>, hours: &[CampaignHour]) -> Option<C
         }
     };
     let bars = (0..length.clamp(MIN_HOURS, MAX_HOURS)).map(bar).collect();
-    let part = if length > MAX_HOURS { "The first three days, by" } else { "By" };
-    let note = format!("{part} the hour in which it happened. Time zone: {}.", visit.zone.name);
+    let part = if length > MAX_HOURS { "The first three days. " } else { "" };
+    let note = format!("{part}Time zone: {}.", visit.zone.name);
     Some(Card::new("Hour by hour").note(note).with(Chart {
         unit: Unit::Count,
+        layout: Layout::SideBySide,
         series,
         bars,
         limit: None,

@@ -87,9 +87,9 @@ impl Campaign {
         let cancelled =
             (self.counts.cancelled > 0).then(|| count(self.counts.cancelled, "message"));
         Card::new("Progress").with(facts([
-            ("Finished", html!("{}{}", share, meter(Tone::Info, ended, all))),
+            ("So far", html!("{}{}", share, meter(Tone::Info, ended, all))),
             (if has_begun { "Began" } else { "Begins" }, time(self.began)),
-            ("Done", self.forecast(pace).into()),
+            ("The rest", self.forecast(pace).into()),
             ("Cancelled", Html::all(cancelled)),
         ]))
     }
@@ -100,17 +100,17 @@ impl Campaign {
             State::Sending if pace > 0.0 => {
                 let seconds = (self.counts.queued as f64 / pace).ceil() as u64;
                 format!(
-                    "In about {}, at the pace of the last minutes. Retries can take longer.",
+                    "It is sent in about {}, at the pace of the last minutes. Retries can take longer.",
                     span(seconds)
                 )
             }
             State::Sending => {
-                "Not known: nothing was delivered in the last five minutes.".to_owned()
+                "It cannot be timed: nothing was delivered in the last five minutes.".to_owned()
             }
             State::Retrying => {
                 format!("All were tried. {} will be tried again.", count(self.waiting(), "message"))
             }
-            State::Paused | State::Suspended => "Not before the mail is resumed.".to_owned(),
+            State::Paused | State::Suspended => "It waits until somebody resumes it.".to_owned(),
             State::Empty | State::Scheduled | State::Cancelled | State::Sent => String::new(),
         }
     }
@@ -130,7 +130,7 @@ mod tests {
             ..Counts::default()
         };
         let mut campaign = Campaign { counts, ..Campaign::default() };
-        assert!(campaign.forecast(2.0).starts_with("In about 5 min"));
+        assert!(campaign.forecast(2.0).starts_with("It is sent in about 5 min"));
         campaign.is_scheduled = true;
         assert_eq!(campaign.state(), State::Scheduled);
         campaign

@@ -10,7 +10,8 @@ use crate::pages::Outcome;
 use crate::query::term;
 use crate::report::waiting;
 use crate::view::{
-    Card, Form, Html, Look, Page, Tone, Url, button, count, facts, notice, sentence, time,
+    Card, Form, Html, Look, Page, Tone, Url, button, count, facts, main_button, notice, sentence,
+    time,
 };
 use crate::visit::Visit;
 
@@ -119,11 +120,11 @@ async fn count_waiting(visit: &Visit, selection: &Selection) -> Option<u64> {
 fn look_button(visit: &Visit, selection: &Selection) -> Html {
     if !selection.campaign.is_empty() {
         let url = visit.url_of(&selection.tenant, "/campaign").with("name", &selection.campaign);
-        return button(url, "Review the campaign");
+        return main_button(url, "Review the campaign");
     }
     let to = (!selection.domain.is_empty()).then(|| term("to", &format!("@{}", selection.domain)));
     let url = visit.url_of(&selection.tenant, "/messages").with("status", "waiting");
-    button(url.with_some("q", &to.unwrap_or_default()), "Review the mail")
+    main_button(url.with_some("q", &to.unwrap_or_default()), "Review the mail")
 }
 
 fn resume_dialog(
