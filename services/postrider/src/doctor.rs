@@ -91,18 +91,21 @@ impl Finding {
 
 /// Exit codes: 0 nothing is bad, 1 something is.
 pub(crate) async fn run(config: &Config, args: &DoctorArgs) -> anyhow::Result<ExitCode> {
-    let (queue, listed, redis, log, network, checklist) = tokio::join!(
+    let (queue, listed, redis, log, network, way_back, checklist) = tokio::join!(
         with_timeout("nats", servers::nats(config)),
         problems::check(config),
         with_timeout("redis", servers::redis(config)),
         database::check(config),
         ways_out(config, &args.to),
+        way_back::check(config),
         checklist::check(config),
     );
     // They are also known while no process runs.
     let machine = Machine::of(config).with_ingest(config).with_delivery(config);
     let own = machine.problems().await.into_iter().map(Finding::of).collect();
-    let parts = [files::check(config), queue, redis, log, network, checklist, own, listed];
+    let way_back = Vec::from_iter(way_back);
+    let parts =
+        [files::check(config), queue, redis, log, network, way_back, checklist, own, listed];
     let mut findings: Vec<Finding> = parts.into_iter().flatten().collect();
     let mut shown = HashSet::new();
     findings.retain(|finding| finding.problem.clone().is_none_or(|id| shown.insert(id)));

@@ -24,17 +24,8 @@ const SECRETS: [&str; 7] = [
     "certificate.key",
 ];
 /// The lines of `doctor` that are fine after the guide.
-const CHECKED: [&str; 9] = [
-    "nats sync",
-    "redis",
-    "port 25",
-    "way back",
-    "records",
-    "domains",
-    "backup",
-    "unsubscribe",
-    "contact",
-];
+const CHECKED: [&str; 8] =
+    ["nats sync", "redis", "port 25", "records", "domains", "backup", "unsubscribe", "contact"];
 
 /// The lines of the shell blocks in those sections of `page` whose headings match.
 fn commands(page: &'static str, matches: fn(&str) -> bool) -> Vec<&'static str> {
@@ -115,7 +106,11 @@ async fn doctor_walks_through_the_list(machine: &Machine) -> anyhow::Result<()> 
         ensure!(doctor.lines().any(is_fine), "{check}: {doctor}");
     }
     ensure!(doctor.contains("self-signed") && doctor.contains("feedback loops"), "{doctor}");
-    Ok(())
+    // The simulator's port stands for 25, and Postrider takes bounces on another one.
+    let way_back = "postrider doctor -o json | grep 'way back'";
+    machine.until(way_back, "does not reach Postrider").await?;
+    let as_port_25 = "POSTRIDER__DELIVERY__MX_PORT=$POSTRIDER__MAILSIM__RETURNS_PORT";
+    machine.until(&format!("{as_port_25} {way_back}"), "Postrider answers").await.map(drop)
 }
 
 async fn the_public_port_serves_all_but_admin_keys(machine: &Machine) -> anyhow::Result<()> {

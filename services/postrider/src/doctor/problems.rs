@@ -9,7 +9,7 @@ use queue::{Queue, Topic};
 use records::problems::kinds::{DNS_RECORD_WRONG, has_lasted};
 use tokio::time::{sleep, timeout};
 
-use super::{CHECK_TIMEOUT, Finding, Grade, way_back};
+use super::{CHECK_TIMEOUT, Finding, Grade};
 use crate::config::Config;
 
 /// An ingest that is starting can miss a request, so it is asked this often.
@@ -22,9 +22,9 @@ pub(super) async fn check(config: &Config) -> Vec<Finding> {
     let checking = async {
         let settings = config.nats.settings(config.ingest.longest_stay());
         let queue = Queue::connect(settings).await.ok()?;
-        let (listed, way_back) = tokio::join!(listed(&queue), way_back::check(config, &queue));
+        let listed = listed(&queue).await;
         queue.close().await;
-        Some(way_back.into_iter().chain(listed).collect())
+        Some(listed)
     };
     let checked = timeout(CHECK_TIMEOUT, checking).await;
     checked.ok().flatten().unwrap_or_default()
