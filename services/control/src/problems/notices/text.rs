@@ -82,7 +82,10 @@ fn entries(notice: &Notice) -> Vec<(State, &Problem)> {
 
 fn paragraph((state, problem): (State, &Problem)) -> String {
     let mut lines = vec![format!("{state}: {}", problem.summary)];
-    if state != State::Ended {
+    if state == State::Ended {
+        // Otherwise the figures in the summary read as the present ones.
+        lines.push("This is no longer so.".to_owned());
+    } else {
         lines.extend([problem.effect.clone(), format!("What to do: {}", problem.remedy)]);
     }
     if !problem.tenant.is_empty() {
