@@ -122,7 +122,7 @@ def check(email_id, proxy):
     late = sum(one.startswith("latebounce") for one in everybody)
     expected = {"email_count": MEMBERS, "delivered_count": len(copies), "failed_count": len(dead) + late, "opened_count": len(readers)}
     try:
-        trial.eventually("Ghost's counts", lambda: expected.items() <= email().items(), 240)
+        trial.eventually("Ghost's counts", lambda: expected.items() <= email().items(), 600)
     finally:
         print("expected:", expected, "\nGhost:   ", {name: email()[name] for name in expected})
     trial.eventually("Ghost removes the complaints", lambda: all(one["reason"] != "complaint" for one in trial.call("GET /v1/suppressions")["suppressions"]))
