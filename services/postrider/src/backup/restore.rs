@@ -196,7 +196,7 @@ async fn prepare_log(
     if is_repeated && only.is_none() {
         print(
             "The interrupted restore has left a complete message log, which stays. Once Postrider runs, list the mail \
-             that was waiting with: postrider log --status unknown",
+             that was waiting, with an admin key: postrider log --status unknown --all",
         )?;
         return Ok((Some(restore), Some(Part::Records)));
     }
@@ -255,7 +255,7 @@ fn summary(header: &BackupHeader, unknown: u64) -> String {
     if unknown > 0 {
         text += &format!(
             "\n{} waited then, and may have been sent. Postrider does not send them again. Once it runs, list them \
-             with:\n  postrider log --status unknown\n",
+             with an admin key:\n  postrider log --status unknown --all\n",
             plural(unknown, "message")
         );
     }
