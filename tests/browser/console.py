@@ -199,7 +199,8 @@ def support_finishes_its_job(sam):
     sam.sees("No messages found")
     sam.sees("addresses that begin with “ann”, or whose subject contains “ann”, accepted on Jan 1, 2001 (Pacific/Auckland)")
     sam.open("/messages?q=" + quote(f"ann {first_day}..{today()}"))
-    sam.reloads_until(address)
+    bounce = sam.page.get_by_role("row", name=re.compile(f"{address}.*Bounced"))
+    eventually("the bounce is found", lambda: bounce.count() or not sam.page.reload())
     with sam.page.expect_download() as export:
         sam.follow("Export")
     assert export.value.path().read_bytes().startswith(b"\xef\xbb\xbf"), "Excel needs the byte order mark"
