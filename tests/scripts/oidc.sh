@@ -15,5 +15,6 @@ export no_proxy=127.0.0.1,127.0.0.2 NO_PROXY=127.0.0.1,127.0.0.2
 node tests/browser/provider.mjs &
 provider=$!
 trap 'kill "$provider"' EXIT
-curl --silent --show-error --fail --retry 60 --retry-delay 1 --retry-connrefused --output /dev/null "$issuer/.well-known/openid-configuration"
+curl --silent --fail --retry 300 --retry-delay 1 --retry-connrefused --output /dev/null "$issuer/.well-known/openid-configuration" ||
+    { echo "the provider did not start" >&2; exit 1; }
 tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/logins.py
