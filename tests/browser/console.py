@@ -133,7 +133,7 @@ def add_a_domain_and_a_key(admin):
     admin.page.keyboard.press("Escape")
     admin.fill("Add a domain", name="news.example")
     admin.sees("Publish these records")
-    admin.page.get_by_role("button", name="Copy").nth(1).click()
+    admin.page.locator(".facts > div", has_text="v=DKIM1").first.get_by_role("button", name="Copy").click()
     expect(admin.page.locator(".copied")).to_be_visible()
     copied = admin.page.evaluate("navigator.clipboard.readText()")
     assert copied == call("GET /v1/domains/news.example")["records"][0]["value"], copied
