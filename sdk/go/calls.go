@@ -97,9 +97,9 @@ type AuditEntry struct {
 	ClientAddress string `json:"client_address,omitzero"`
 	// The IP address of the person that the client acted for, as the client has named it.
 	ForwardedFor string `json:"forwarded_for,omitzero"`
-	// Whether it is an admin key.
+	// Whether it is an admin key or an operator.
 	IsAdmin bool `json:"is_admin,omitzero"`
-	// The name of the key that made the call.
+	// The name of the key that made the call, or the address of the person.
 	KeyName string `json:"key_name,omitzero"`
 	// The service and the method: "Admin.RevokeKey".
 	Method string `json:"method,omitzero"`
@@ -119,6 +119,8 @@ type AwsCredentials struct {
 	// Keep it as secret as the API key.
 	SecretAccessKey string `json:"secret_access_key,omitzero"`
 }
+
+type BeginSingleSignOnRequest struct{}
 
 // A list that the operator has named.
 type Blocklist struct {
@@ -213,15 +215,57 @@ type Caller struct {
 	// The key is refused from this time on.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	// Whether it is an admin key.
-	IsAdmin bool   `json:"is_admin,omitzero"`
+	IsAdmin bool `json:"is_admin,omitzero"`
+	// The name of the key, or the address of the person.
 	KeyName string `json:"key_name,omitzero"`
 	// How much its tenant may send.
 	Quotas *Quotas `json:"quotas,omitzero"`
+	// Only for a person: her role in `tenant`, or that of an operator.
+	Role Role `json:"role,omitzero"`
 	// Empty for an admin key.
 	Scopes []Scope `json:"scopes,omitzero"`
 	// Only from `LogIn`: the id of the new session.
 	Session string `json:"session,omitzero"`
 	// Empty for an admin key.
+	Tenant string `json:"tenant,omitzero"`
+	// Only for a person who is no operator: all tenants in which she has a role.
+	Tenants []string `json:"tenants,omitzero"`
+}
+
+type CampaignActivity struct {
+	// The pace of the last five minutes. 0 if nothing was delivered in them.
+	DeliveriesPerSecond float64 `json:"deliveries_per_second,omitzero"`
+	// The first 800 hours in which something happened, the oldest first.
+	Hours []CampaignHour `json:"hours,omitzero"`
+	// The 50 links with the most clicks, the most first.
+	Links []CampaignLink `json:"links,omitzero"`
+}
+
+// What happened in one hour of UTC.
+type CampaignHour struct {
+	Clicks    uint64    `json:"clicks,omitzero"`
+	Delivered uint64    `json:"delivered,omitzero"`
+	Opens     uint64    `json:"opens,omitzero"`
+	Start     time.Time `json:"start,omitzero"`
+}
+
+type CampaignLink struct {
+	Clicks uint64 `json:"clicks,omitzero"`
+	// Its sender chose it: escape it before you show it.
+	URL string `json:"url,omitzero"`
+}
+
+// The first message of a campaign.
+type CampaignStart struct {
+	AcceptedAt time.Time `json:"accepted_at,omitzero"`
+	// Set if it was scheduled.
+	SendAt time.Time `json:"send_at,omitzero"`
+	// Empty if the tenant keeps subjects out of events.
+	Subject string `json:"subject,omitzero"`
+}
+
+type CancelMessageParams struct {
+	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
 }
 
@@ -689,7 +733,23 @@ type FieldError struct {
 	Field string `json:"field,omitzero"`
 }
 
+type FinishSingleSignOnRequest struct {
+	// From `BeginSingleSignOn`.
+	Attempt string `json:"attempt,omitzero"`
+	// The parameter `code` of the provider's answer.
+	Code string `json:"code,omitzero"`
+	// The parameter `state` of the provider's answer.
+	State string `json:"state,omitzero"`
+}
+
 type GetAwsCredentialsRequest struct{}
+
+type GetCampaignActivityParams struct {
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+	// The campaign, as it was submitted.
+	Campaign string `json:"campaign,omitzero"`
+}
 
 type GetDmarcSummaryParams struct {
 	// Optional if only one tenant has the domain.
@@ -779,6 +839,8 @@ type GetStatisticsParams struct {
 	GroupByTags []string `json:"group_by_tags,omitzero"`
 	// The maximum number of rows.
 	Limit int32 `json:"limit,omitzero"`
+	// The time zone whose days are counted: a name such as "Europe/Berlin", or an offset such as "+02:00".
+	TimeZone string `json:"time_zone,omitzero"`
 	// This filter and the following ones are the same as in `SearchRequest`.
 	FromDomain string `json:"from_domain,omitzero"`
 	Campaign   string `json:"campaign,omitzero"`
@@ -913,7 +975,7 @@ type ImportedAddress struct {
 	Since time.Time `json:"since,omitzero"`
 }
 
-// The length of the periods of statistics, in UTC.
+// The length of the periods of statistics.
 type Interval string
 
 const (
@@ -1058,7 +1120,7 @@ type LimitValue struct {
 type ListAuditEntriesParams struct {
 	// Only calls by this tenant, and for an admin key also calls that name it.
 	Tenant string `json:"tenant,omitzero"`
-	// Only calls with a key of this name.
+	// Only calls with a key of this name, or by the person with this address.
 	KeyName string `json:"key_name,omitzero"`
 	// Only calls of this method, such as "Admin.RevokeKey", or of this service, such as "Admin".
 	Method string `json:"method,omitzero"`
@@ -1070,6 +1132,8 @@ type ListAuditEntriesParams struct {
 	PageToken string `json:"page_token,omitzero"`
 	// The maximum number of entries on a page.
 	PageSize int32 `json:"page_size,omitzero"`
+	// Leave out the calls that search the log, follow events or list suppressions.
+	WithoutSearches bool `json:"without_searches,omitzero"`
 }
 
 type ListAuditEntriesResponse struct {
@@ -1220,6 +1284,21 @@ type ListTLSExemptionsResponse struct {
 	Exemptions []TLSExemption `json:"exemptions,omitzero"`
 }
 
+type ListUsersParams struct {
+	// Empty: all tenants that the key has access to.
+	Tenant string `json:"tenant,omitzero"`
+	// The `next_page_token` of the previous answer.
+	PageToken string `json:"page_token,omitzero"`
+	// The maximum number of entries on a page.
+	PageSize int32 `json:"page_size,omitzero"`
+}
+
+type ListUsersResponse struct {
+	// Empty on the last page.
+	NextPageToken string `json:"next_page_token,omitzero"`
+	Users         []User `json:"users,omitzero"`
+}
+
 type ListWarmUpsResponse struct {
 	WarmUps []WarmUp `json:"warm_ups,omitzero"`
 }
@@ -1326,6 +1405,7 @@ type LogEntry struct {
 	// The event that decided `state`, with the server's reply and the connection.
 	StateEvent   *Event            `json:"state_event,omitzero"`
 	Tags         map[string]string `json:"tags,omitzero"`
+	Tenant       string            `json:"tenant,omitzero"`
 	Unsubscribed bool              `json:"unsubscribed,omitzero"`
 }
 
@@ -1364,6 +1444,25 @@ const (
 	LogStatusClicked      LogStatus = "clicked"
 	LogStatusUnknown      LogStatus = "unknown"
 )
+
+type LoginLink struct {
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// Keep it as secret as an API key.
+	URL string `json:"url,omitzero"`
+}
+
+type LoginMethods struct {
+	// Where people reach the console.
+	ConsoleURL string `json:"console_url,omitzero"`
+	// Whether a provider of OpenID Connect is configured.
+	HasSingleSignOn bool `json:"has_single_sign_on,omitzero"`
+}
+
+type LoginSession struct {
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// The bearer token.
+	Token string `json:"token,omitzero"`
+}
 
 // What was submitted, and by whom.
 type MessageSummary struct {
@@ -1591,6 +1690,13 @@ type RemoveTenantResponse struct{}
 
 type RemoveTLSExemptionResponse struct{}
 
+type RemoveUserParams struct {
+	// Empty: the tenant of the key, or all tenants with the admin key.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type RemoveUserResponse struct{}
+
 type RemoveWebhookParams struct {
 	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
@@ -1631,6 +1737,13 @@ type ReputationCheck struct {
 	Result CheckResult `json:"result,omitzero"`
 }
 
+type ResendMessageParams struct {
+	// As in `SubmitRequest`.
+	IdempotencyKey string `json:"idempotency_key,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+}
+
 type ResumeRequest struct {
 	// Whether the guard stops judging this mail: a campaign for 30 days, or else the mail that was accepted so far.
 	ForGood bool `json:"for_good,omitzero"`
@@ -1651,6 +1764,11 @@ type ResumeResponse struct {
 	Suspension *Suspension `json:"suspension,omitzero"`
 }
 
+type RetryMessageParams struct {
+	// The tenant of the message.
+	Tenant string `json:"tenant,omitzero"`
+}
+
 type RetryRequest struct {
 	Selection *Selection `json:"selection,omitzero"`
 }
@@ -1668,6 +1786,16 @@ type RevokeKeyParams struct {
 }
 
 type RevokeKeyResponse struct{}
+
+// A set of scopes.
+type Role string
+
+const (
+	RoleViewer   Role = "viewer"
+	RoleSupport  Role = "support"
+	RoleOwner    Role = "owner"
+	RoleOperator Role = "operator"
+)
 
 type RotateDKIMParams struct {
 	// Not set: new keys with the algorithms of the current ones.
@@ -1703,6 +1831,9 @@ const (
 	ScopeWebhooks Scope = "webhooks"
 	ScopeContent  Scope = "content"
 	ScopeErase    Scope = "erase"
+	ScopeSupport  Scope = "support"
+	ScopePreview  Scope = "preview"
+	ScopePeople   Scope = "people"
 )
 
 type SearchLogParams struct {
@@ -1742,6 +1873,10 @@ type SearchLogParams struct {
 	PageToken string `json:"page_token,omitzero"`
 	// The maximum number of results on a page.
 	PageSize int32 `json:"page_size,omitzero"`
+	// The beginning of the recipient's address, such as "ann.lee".
+	RecipientPrefix string `json:"recipient_prefix,omitzero"`
+	// A message id or a job id.
+	ID string `json:"id,omitzero"`
 }
 
 type SearchResponse struct {
@@ -1763,6 +1898,13 @@ type Selection struct {
 	Provider string `json:"provider,omitzero"`
 	Tenant   string `json:"tenant,omitzero"`
 }
+
+type SendLoginLinkRequest struct {
+	// The person's mail address.
+	User string `json:"user,omitzero"`
+}
+
+type SendLoginLinkResponse struct{}
 
 // A domain that a tenant sends from.
 type SendingDomain struct {
@@ -1880,6 +2022,12 @@ type SetTrackingHostParams struct {
 	Tenant string `json:"tenant,omitzero"`
 }
 
+type SetUserParams struct {
+	Role Role `json:"role,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+}
+
 type SetWarmUpParams struct {
 	// The stage at which each provider begins.
 	FirstStage int `json:"first_stage,omitzero"`
@@ -1907,6 +2055,13 @@ const (
 type Share struct {
 	Part  uint64 `json:"part,omitzero"`
 	Whole uint64 `json:"whole,omitzero"`
+}
+
+type SingleSignOn struct {
+	// A secret that ties the answer to this browser.
+	Attempt string `json:"attempt,omitzero"`
+	// The provider's page, to send the browser to.
+	URL string `json:"url,omitzero"`
 }
 
 type SoftBounce struct {
@@ -1996,9 +2151,11 @@ type StatisticsResponse struct {
 
 // The counts of one period and group.
 type StatisticsRow struct {
-	Campaign string  `json:"campaign,omitzero"`
-	Class    Class   `json:"class,omitzero"`
-	Counts   *Counts `json:"counts,omitzero"`
+	Campaign string `json:"campaign,omitzero"`
+	// Set if rows are grouped by campaign, without an interval, and the campaign's mail can still be searched.
+	CampaignStart *CampaignStart `json:"campaign_start,omitzero"`
+	Class         Class          `json:"class,omitzero"`
+	Counts        *Counts        `json:"counts,omitzero"`
 	// The first and the last hour in which mail of this row was accepted.
 	FirstHour  time.Time `json:"first_hour,omitzero"`
 	FromDomain string    `json:"from_domain,omitzero"`
@@ -2395,6 +2552,23 @@ type Usage struct {
 	Tenant   string    `json:"tenant,omitzero"`
 }
 
+type UseLoginLinkRequest struct {
+	// The last segment of the link's path.
+	Token string `json:"token,omitzero"`
+}
+
+// A person in one tenant.
+type User struct {
+	// When she joined the tenant.
+	AddedAt time.Time `json:"added_at,omitzero"`
+	// Not set if she has not logged in since then.
+	LastLoginAt time.Time `json:"last_login_at,omitzero"`
+	Role        Role      `json:"role,omitzero"`
+	Tenant      string    `json:"tenant,omitzero"`
+	// Her mail address, in lower case.
+	User string `json:"user,omitzero"`
+}
+
 type VerifyDomainParams struct {
 	// Optional if only one tenant has the domain.
 	Tenant string `json:"tenant,omitzero"`
@@ -2714,6 +2888,31 @@ func (c *Client) ListEventsPage(ctx context.Context, fields ListEventsParams) (*
 	return call[ListEventsResponse](ctx, c, "GET", "/v1/log/events", fields)
 }
 
+// GetLoginMethods returns the ways to log in that this installation has.
+func (c *Client) GetLoginMethods(ctx context.Context) (*LoginMethods, error) {
+	return call[LoginMethods](ctx, c, "GET", "/v1/login", struct{}{})
+}
+
+// BeginSingleSignOn begins a login by OpenID Connect.
+func (c *Client) BeginSingleSignOn(ctx context.Context, fields BeginSingleSignOnRequest) (*SingleSignOn, error) {
+	return call[SingleSignOn](ctx, c, "POST", "/v1/login/begin-sso", fields)
+}
+
+// FinishSingleSignOn checks the provider's answer, and begins a session.
+func (c *Client) FinishSingleSignOn(ctx context.Context, fields FinishSingleSignOnRequest) (*LoginSession, error) {
+	return call[LoginSession](ctx, c, "POST", "/v1/login/finish-sso", fields)
+}
+
+// SendLoginLink mails a link to a person.
+func (c *Client) SendLoginLink(ctx context.Context, fields SendLoginLinkRequest) (*SendLoginLinkResponse, error) {
+	return call[SendLoginLinkResponse](ctx, c, "POST", "/v1/login/send-link", fields)
+}
+
+// UseLoginLink uses up a link, and begins a session.
+func (c *Client) UseLoginLink(ctx context.Context, fields UseLoginLinkRequest) (*LoginSession, error) {
+	return call[LoginSession](ctx, c, "POST", "/v1/login/use-link", fields)
+}
+
 // CancelMessages cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet.
 func (c *Client) CancelMessages(ctx context.Context, fields CancelSelectedRequest) (*CancelSelectedResponse, error) {
 	return call[CancelSelectedResponse](ctx, c, "POST", "/v1/messages/cancel", fields)
@@ -2735,8 +2934,8 @@ func (c *Client) GetMessagePage(ctx context.Context, id string, fields GetMessag
 }
 
 // CancelMessage cancels a message for all its recipients, or one recipient's job, if it is not sent yet.
-func (c *Client) CancelMessage(ctx context.Context, id string) (*CancelResponse, error) {
-	return call[CancelResponse](ctx, c, "POST", "/v1/messages/"+url.PathEscape(id)+"/cancel", struct{}{})
+func (c *Client) CancelMessage(ctx context.Context, id string, fields CancelMessageParams) (*CancelResponse, error) {
+	return call[CancelResponse](ctx, c, "POST", "/v1/messages/"+url.PathEscape(id)+"/cancel", fields)
 }
 
 // GetMessageContent returns a message as it was accepted, without the fields that are added for each recipient, such as its signature.
@@ -2747,6 +2946,16 @@ func (c *Client) GetMessageContent(ctx context.Context, id string, fields GetMes
 // ExplainMessage explains for each recipient of a message, or for one recipient's job, what it waits for and what would speed it up.
 func (c *Client) ExplainMessage(ctx context.Context, id string, fields ExplainMessageParams) (*ExplainResponse, error) {
 	return call[ExplainResponse](ctx, c, "GET", "/v1/messages/"+url.PathEscape(id)+"/explain", fields)
+}
+
+// ResendMessage sends a message again to the same recipient, from its kept content.
+func (c *Client) ResendMessage(ctx context.Context, id string, fields ResendMessageParams) (*SubmitResponse, error) {
+	return call[SubmitResponse](ctx, c, "POST", "/v1/messages/"+url.PathEscape(id)+"/resend", fields)
+}
+
+// RetryMessage makes a deferred message, or one recipient's job, due now.
+func (c *Client) RetryMessage(ctx context.Context, id string, fields RetryMessageParams) (*RetryResponse, error) {
+	return call[RetryResponse](ctx, c, "POST", "/v1/messages/"+url.PathEscape(id)+"/retry", fields)
 }
 
 // SetPoolRules replaces all rules.
@@ -2812,6 +3021,11 @@ func (c *Client) CheckSource(ctx context.Context, name string, fields CheckSourc
 // GetStatistics counts recipients by what happened to their mail.
 func (c *Client) GetStatistics(ctx context.Context, fields GetStatisticsParams) (*StatisticsResponse, error) {
 	return call[StatisticsResponse](ctx, c, "GET", "/v1/statistics", fields)
+}
+
+// GetCampaignActivity returns when the mail of a campaign was delivered, opened and clicked, and its links.
+func (c *Client) GetCampaignActivity(ctx context.Context, fields GetCampaignActivityParams) (*CampaignActivity, error) {
+	return call[CampaignActivity](ctx, c, "GET", "/v1/statistics/campaign", fields)
 }
 
 // ListSuppressions returns the current suppressions in pages.
@@ -2902,6 +3116,26 @@ func (c *Client) SetOptOut(ctx context.Context, address string, fields SetOptOut
 // GetUsage returns a tenant's quotas, and how much of the daily quota it has used.
 func (c *Client) GetUsage(ctx context.Context, fields GetUsageParams) (*Usage, error) {
 	return call[Usage](ctx, c, "GET", "/v1/usage", fields)
+}
+
+// ListUsers returns one entry for each role, in pages, sorted by tenant and address.
+func (c *Client) ListUsers(ctx context.Context, fields ListUsersParams) iter.Seq2[User, error] {
+	return pages[User](ctx, c, "/v1/users", fields, "users")
+}
+
+// RemoveUser removes a person from a tenant, or from all.
+func (c *Client) RemoveUser(ctx context.Context, user string, fields RemoveUserParams) (*RemoveUserResponse, error) {
+	return call[RemoveUserResponse](ctx, c, "DELETE", "/v1/users/"+url.PathEscape(user), fields)
+}
+
+// SetUser gives a person a role, in place of the one that she has in this tenant.
+func (c *Client) SetUser(ctx context.Context, user string, fields SetUserParams) (*User, error) {
+	return call[User](ctx, c, "PUT", "/v1/users/"+url.PathEscape(user), fields)
+}
+
+// CreateLoginLink returns a link that logs a person in once, within 15 minutes.
+func (c *Client) CreateLoginLink(ctx context.Context, user string) (*LoginLink, error) {
+	return call[LoginLink](ctx, c, "POST", "/v1/users/"+url.PathEscape(user)+"/login-link", struct{}{})
 }
 
 // ListWarmUps returns all warm-ups with their progress, sorted by source.

@@ -88,9 +88,9 @@ export interface AuditEntry {
   client_address: string;
   /** The IP address of the person that the client acted for, as the client has named it. */
   forwarded_for: string;
-  /** Whether it is an admin key. */
+  /** Whether it is an admin key or an operator. */
   is_admin: boolean;
-  /** The name of the key that made the call. */
+  /** The name of the key that made the call, or the address of the person. */
   key_name: string;
   /** The service and the method: "Admin.RevokeKey". */
   method: string;
@@ -109,6 +109,9 @@ export interface AwsCredentials {
   access_key_id: string;
   /** Keep it as secret as the API key. */
   secret_access_key: string;
+}
+
+export interface BeginSingleSignOnRequest {
 }
 
 /** A list that the operator has named. */
@@ -173,15 +176,57 @@ export interface Caller {
   expires_at: string | null;
   /** Whether it is an admin key. */
   is_admin: boolean;
+  /** The name of the key, or the address of the person. */
   key_name: string;
   /** How much its tenant may send. */
   quotas: Quotas | null;
+  /** Only for a person: her role in `tenant`, or that of an operator. */
+  role: Role | null;
   /** Empty for an admin key. */
   scopes: Array<Scope>;
   /** Only from `LogIn`: the id of the new session. */
   session: string;
   /** Empty for an admin key. */
   tenant: string;
+  /** Only for a person who is no operator: all tenants in which she has a role. */
+  tenants: Array<string>;
+}
+
+export interface CampaignActivity {
+  /** The pace of the last five minutes. 0 if nothing was delivered in them. */
+  deliveries_per_second: number;
+  /** The first 800 hours in which something happened, the oldest first. */
+  hours: Array<CampaignHour>;
+  /** The 50 links with the most clicks, the most first. */
+  links: Array<CampaignLink>;
+}
+
+/** What happened in one hour of UTC. */
+export interface CampaignHour {
+  clicks: number;
+  delivered: number;
+  opens: number;
+  start: string | null;
+}
+
+export interface CampaignLink {
+  clicks: number;
+  /** Its sender chose it: escape it before you show it. */
+  url: string;
+}
+
+/** The first message of a campaign. */
+export interface CampaignStart {
+  accepted_at: string | null;
+  /** Set if it was scheduled. */
+  send_at: string | null;
+  /** Empty if the tenant keeps subjects out of events. */
+  subject: string;
+}
+
+export interface CancelMessageParams {
+  /** The tenant. */
+  tenant?: string;
 }
 
 export interface CancelResponse {
@@ -566,7 +611,23 @@ export interface FieldError {
   field: string;
 }
 
+export interface FinishSingleSignOnRequest {
+  /** From `BeginSingleSignOn`. */
+  attempt?: string;
+  /** The parameter `code` of the provider's answer. */
+  code?: string;
+  /** The parameter `state` of the provider's answer. */
+  state?: string;
+}
+
 export interface GetAwsCredentialsRequest {
+}
+
+export interface GetCampaignActivityParams {
+  /** The tenant. */
+  tenant?: string;
+  /** The campaign, as it was submitted. */
+  campaign?: string;
 }
 
 export interface GetDmarcSummaryParams {
@@ -657,6 +718,8 @@ export interface GetStatisticsParams {
   group_by_tags?: Array<string>;
   /** The maximum number of rows. */
   limit?: number;
+  /** The time zone whose days are counted: a name such as "Europe/Berlin", or an offset such as "+02:00". */
+  time_zone?: string;
   /** This filter and the following ones are the same as in `SearchRequest`. */
   from_domain?: string;
   campaign?: string;
@@ -778,7 +841,7 @@ export interface ImportedAddress {
   since?: string | Date | null;
 }
 
-/** The length of the periods of statistics, in UTC. */
+/** The length of the periods of statistics. */
 export type Interval = "hour" | "day";
 
 /** The state of one recipient's copy. */
@@ -878,7 +941,7 @@ export interface LimitValue {
 export interface ListAuditEntriesParams {
   /** Only calls by this tenant, and for an admin key also calls that name it. */
   tenant?: string;
-  /** Only calls with a key of this name. */
+  /** Only calls with a key of this name, or by the person with this address. */
   key_name?: string;
   /** Only calls of this method, such as "Admin.RevokeKey", or of this service, such as "Admin". */
   method?: string;
@@ -890,6 +953,8 @@ export interface ListAuditEntriesParams {
   page_token?: string;
   /** The maximum number of entries on a page. */
   page_size?: number;
+  /** Leave out the calls that search the log, follow events or list suppressions. */
+  without_searches?: boolean;
 }
 
 export interface ListAuditEntriesResponse {
@@ -1040,6 +1105,21 @@ export interface ListTlsExemptionsResponse {
   exemptions: Array<TlsExemption>;
 }
 
+export interface ListUsersParams {
+  /** Empty: all tenants that the key has access to. */
+  tenant?: string;
+  /** The `next_page_token` of the previous answer. */
+  page_token?: string;
+  /** The maximum number of entries on a page. */
+  page_size?: number;
+}
+
+export interface ListUsersResponse {
+  /** Empty on the last page. */
+  next_page_token: string;
+  users: Array<User>;
+}
+
 export interface ListWarmUpsResponse {
   warm_ups: Array<WarmUp>;
 }
@@ -1146,6 +1226,7 @@ export interface LogEntry {
   /** The event that decided `state`, with the server's reply and the connection. */
   state_event: Event | null;
   tags: Record<string, string>;
+  tenant: string;
   unsubscribed: boolean;
 }
 
@@ -1168,6 +1249,25 @@ export interface LogOutResponse {
 
 /** What has happened to a recipient's mail. */
 export type LogStatus = "queued" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "suppressed" | "accepted" | "bounced_late" | "complained" | "unsubscribed" | "opened" | "clicked" | "unknown";
+
+export interface LoginLink {
+  expires_at: string | null;
+  /** Keep it as secret as an API key. */
+  url: string;
+}
+
+export interface LoginMethods {
+  /** Where people reach the console. */
+  console_url: string;
+  /** Whether a provider of OpenID Connect is configured. */
+  has_single_sign_on: boolean;
+}
+
+export interface LoginSession {
+  expires_at: string | null;
+  /** The bearer token. */
+  token: string;
+}
 
 /** What was submitted, and by whom. */
 export interface MessageSummary {
@@ -1373,6 +1473,14 @@ export interface RemoveTenantResponse {
 export interface RemoveTlsExemptionResponse {
 }
 
+export interface RemoveUserParams {
+  /** Empty: the tenant of the key, or all tenants with the admin key. */
+  tenant?: string;
+}
+
+export interface RemoveUserResponse {
+}
+
 export interface RemoveWebhookParams {
   /** The tenant. */
   tenant?: string;
@@ -1414,6 +1522,13 @@ export interface ReputationCheck {
   result: CheckResult | null;
 }
 
+export interface ResendMessageParams {
+  /** As in `SubmitRequest`. */
+  idempotency_key?: string;
+  /** The tenant. */
+  tenant?: string;
+}
+
 export interface ResumeRequest {
   /** Whether the guard stops judging this mail: a campaign for 30 days, or else the mail that was accepted so far. */
   for_good?: boolean;
@@ -1434,6 +1549,11 @@ export interface ResumeResponse {
   suspension: Suspension | null;
 }
 
+export interface RetryMessageParams {
+  /** The tenant of the message. */
+  tenant?: string;
+}
+
 export interface RetryRequest {
   selection?: Selection | null;
 }
@@ -1452,6 +1572,9 @@ export interface RevokeKeyParams {
 
 export interface RevokeKeyResponse {
 }
+
+/** A set of scopes. */
+export type Role = "viewer" | "support" | "owner" | "operator";
 
 export interface RotateDkimParams {
   /** Not set: new keys with the algorithms of the current ones. */
@@ -1477,7 +1600,7 @@ export interface RotateWebhookSecretResponse {
 }
 
 /** What an API key may do. */
-export type Scope = "send" | "read" | "domains" | "keys" | "webhooks" | "content" | "erase";
+export type Scope = "send" | "read" | "domains" | "keys" | "webhooks" | "content" | "erase" | "support" | "preview" | "people";
 
 export interface SearchLogParams {
   /** The tenant. */
@@ -1516,6 +1639,10 @@ export interface SearchLogParams {
   page_token?: string;
   /** The maximum number of results on a page. */
   page_size?: number;
+  /** The beginning of the recipient's address, such as "ann.lee". */
+  recipient_prefix?: string;
+  /** A message id or a job id. */
+  id?: string;
 }
 
 export interface SearchResponse {
@@ -1536,6 +1663,14 @@ export interface Selection {
   /** The provider of the recipients' mailboxes, with its name in `Top`. */
   provider?: string;
   tenant?: string;
+}
+
+export interface SendLoginLinkRequest {
+  /** The person's mail address. */
+  user?: string;
+}
+
+export interface SendLoginLinkResponse {
 }
 
 /** A domain that a tenant sends from. */
@@ -1654,6 +1789,12 @@ export interface SetTrackingHostParams {
   tenant?: string;
 }
 
+export interface SetUserParams {
+  role?: Role | null;
+  /** The tenant. */
+  tenant?: string;
+}
+
 export interface SetWarmUpParams {
   /** The stage at which each provider begins. */
   first_stage?: number;
@@ -1676,6 +1817,13 @@ export type Severity = "warning" | "critical";
 export interface Share {
   part: number;
   whole: number;
+}
+
+export interface SingleSignOn {
+  /** A secret that ties the answer to this browser. */
+  attempt: string;
+  /** The provider's page, to send the browser to. */
+  url: string;
 }
 
 export interface SoftBounce {
@@ -1766,6 +1914,8 @@ export interface StatisticsResponse {
 /** The counts of one period and group. */
 export interface StatisticsRow {
   campaign: string;
+  /** Set if rows are grouped by campaign, without an interval, and the campaign's mail can still be searched. */
+  campaign_start: CampaignStart | null;
   class: Class | null;
   counts: Counts | null;
   /** The first and the last hour in which mail of this row was accepted. */
@@ -2131,6 +2281,23 @@ export interface Usage {
   tenant: string;
 }
 
+export interface UseLoginLinkRequest {
+  /** The last segment of the link's path. */
+  token?: string;
+}
+
+/** A person in one tenant. */
+export interface User {
+  /** When she joined the tenant. */
+  added_at: string | null;
+  /** Not set if she has not logged in since then. */
+  last_login_at: string | null;
+  role: Role | null;
+  tenant: string;
+  /** Her mail address, in lower case. */
+  user: string;
+}
+
 export interface VerifyDomainParams {
   /** Optional if only one tenant has the domain. */
   tenant?: string;
@@ -2339,6 +2506,16 @@ export declare class Calls {
   listEvents(fields?: ListEventsParams): AsyncGenerator<Event>;
   /** Returns one page of events, with coverage. */
   listEventsPage(fields?: ListEventsParams): Promise<ListEventsResponse>;
+  /** Returns the ways to log in that this installation has. */
+  getLoginMethods(): Promise<LoginMethods>;
+  /** Begins a login by OpenID Connect. */
+  beginSingleSignOn(fields?: BeginSingleSignOnRequest): Promise<SingleSignOn>;
+  /** Checks the provider's answer, and begins a session. */
+  finishSingleSignOn(fields?: FinishSingleSignOnRequest): Promise<LoginSession>;
+  /** Mails a link to a person. */
+  sendLoginLink(fields?: SendLoginLinkRequest): Promise<SendLoginLinkResponse>;
+  /** Uses up a link, and begins a session. */
+  useLoginLink(fields?: UseLoginLinkRequest): Promise<LoginSession>;
   /** Cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet. */
   cancelMessages(fields?: CancelSelectedRequest): Promise<CancelSelectedResponse>;
   /** Makes the selected mail due now, if it is deferred or was put off because its provider is slow. */
@@ -2348,11 +2525,15 @@ export declare class Calls {
   /** Returns one page of jobs, with message_id. */
   getMessagePage(id: string, fields?: GetMessageParams): Promise<GetResponse>;
   /** Cancels a message for all its recipients, or one recipient's job, if it is not sent yet. */
-  cancelMessage(id: string): Promise<CancelResponse>;
+  cancelMessage(id: string, fields?: CancelMessageParams): Promise<CancelResponse>;
   /** Returns a message as it was accepted, without the fields that are added for each recipient, such as its signature. */
   getMessageContent(id: string, fields?: GetMessageContentParams): Promise<KeptContent>;
   /** Explains for each recipient of a message, or for one recipient's job, what it waits for and what would speed it up. */
   explainMessage(id: string, fields?: ExplainMessageParams): Promise<ExplainResponse>;
+  /** Sends a message again to the same recipient, from its kept content. */
+  resendMessage(id: string, fields?: ResendMessageParams): Promise<SubmitResponse>;
+  /** Makes a deferred message, or one recipient's job, due now. */
+  retryMessage(id: string, fields?: RetryMessageParams): Promise<RetryResponse>;
   /** Replaces all rules. */
   setPoolRules(fields?: SetPoolRulesRequest): Promise<SetPoolRulesResponse>;
   /** Returns all pools, sorted by name, and the rules in their order. */
@@ -2379,6 +2560,8 @@ export declare class Calls {
   checkSource(name: string, fields?: CheckSourceParams): Promise<CheckSourceResponse>;
   /** Counts recipients by what happened to their mail. */
   getStatistics(fields?: GetStatisticsParams): Promise<StatisticsResponse>;
+  /** Returns when the mail of a campaign was delivered, opened and clicked, and its links. */
+  getCampaignActivity(fields?: GetCampaignActivityParams): Promise<CampaignActivity>;
   /** Returns the current suppressions in pages. */
   listSuppressions(fields?: ListSuppressionsParams): AsyncGenerator<Suppression>;
   /** Suppresses an address, and returns the suppression. */
@@ -2415,6 +2598,14 @@ export declare class Calls {
   setOptOut(address: string, fields?: SetOptOutParams): Promise<OptOut>;
   /** Returns a tenant's quotas, and how much of the daily quota it has used. */
   getUsage(fields?: GetUsageParams): Promise<Usage>;
+  /** Returns one entry for each role, in pages, sorted by tenant and address. */
+  listUsers(fields?: ListUsersParams): AsyncGenerator<User>;
+  /** Removes a person from a tenant, or from all. */
+  removeUser(user: string, fields?: RemoveUserParams): Promise<RemoveUserResponse>;
+  /** Gives a person a role, in place of the one that she has in this tenant. */
+  setUser(user: string, fields?: SetUserParams): Promise<User>;
+  /** Returns a link that logs a person in once, within 15 minutes. */
+  createLoginLink(user: string): Promise<LoginLink>;
   /** Returns all warm-ups with their progress, sorted by source. */
   listWarmUps(): AsyncGenerator<WarmUp>;
   /** Ends the warm-up of a source, and forgets its progress. */

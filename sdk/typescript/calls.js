@@ -34,6 +34,11 @@ export class Calls extends Transport {
   searchLogPage(fields) { return this._call("GET", `/v1/log`, fields); }
   listEvents(fields) { return this._pages(`/v1/log/events`, fields, "events"); }
   listEventsPage(fields) { return this._call("GET", `/v1/log/events`, fields); }
+  getLoginMethods(fields) { return this._call("GET", `/v1/login`, fields); }
+  beginSingleSignOn(fields) { return this._call("POST", `/v1/login/begin-sso`, fields); }
+  finishSingleSignOn(fields) { return this._call("POST", `/v1/login/finish-sso`, fields); }
+  sendLoginLink(fields) { return this._call("POST", `/v1/login/send-link`, fields); }
+  useLoginLink(fields) { return this._call("POST", `/v1/login/use-link`, fields); }
   cancelMessages(fields) { return this._call("POST", `/v1/messages/cancel`, fields); }
   retryMessages(fields) { return this._call("POST", `/v1/messages/retry`, fields); }
   getMessage(id, fields) { return this._pages(`/v1/messages/${encodeURIComponent(id)}`, fields, "jobs"); }
@@ -41,6 +46,8 @@ export class Calls extends Transport {
   cancelMessage(id, fields) { return this._call("POST", `/v1/messages/${encodeURIComponent(id)}/cancel`, fields); }
   getMessageContent(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}/content`, fields); }
   explainMessage(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}/explain`, fields); }
+  resendMessage(id, fields) { return this._call("POST", `/v1/messages/${encodeURIComponent(id)}/resend`, fields); }
+  retryMessage(id, fields) { return this._call("POST", `/v1/messages/${encodeURIComponent(id)}/retry`, fields); }
   setPoolRules(fields) { return this._call("PUT", `/v1/pool-rules`, fields); }
   listPools(fields) { return this._call("GET", `/v1/pools`, fields); }
   setPool(fields) { return this._call("POST", `/v1/pools`, fields); }
@@ -54,6 +61,7 @@ export class Calls extends Transport {
   removeSource(name, fields) { return this._call("DELETE", `/v1/sources/${encodeURIComponent(name)}`, fields); }
   checkSource(name, fields) { return this._call("POST", `/v1/sources/${encodeURIComponent(name)}/check`, fields); }
   getStatistics(fields) { return this._call("GET", `/v1/statistics`, fields); }
+  getCampaignActivity(fields) { return this._call("GET", `/v1/statistics/campaign`, fields); }
   listSuppressions(fields) { return this._pages(`/v1/suppressions`, fields, "suppressions"); }
   addSuppression(fields) { return this._call("POST", `/v1/suppressions`, fields); }
   importSuppressions(fields) { return this._call("POST", `/v1/suppressions/import`, fields); }
@@ -72,6 +80,10 @@ export class Calls extends Transport {
   getOptOut(address, fields) { return this._call("GET", `/v1/tracking/opt-outs/${encodeURIComponent(address)}`, fields); }
   setOptOut(address, fields) { return this._call("PUT", `/v1/tracking/opt-outs/${encodeURIComponent(address)}`, fields); }
   getUsage(fields) { return this._call("GET", `/v1/usage`, fields); }
+  listUsers(fields) { return this._pages(`/v1/users`, fields, "users"); }
+  removeUser(user, fields) { return this._call("DELETE", `/v1/users/${encodeURIComponent(user)}`, fields); }
+  setUser(user, fields) { return this._call("PUT", `/v1/users/${encodeURIComponent(user)}`, fields); }
+  createLoginLink(user, fields) { return this._call("POST", `/v1/users/${encodeURIComponent(user)}/login-link`, fields); }
   listWarmUps(fields) { return this._pages(`/v1/warm-ups`, fields, "warm_ups"); }
   stopWarmUp(source, fields) { return this._call("DELETE", `/v1/warm-ups/${encodeURIComponent(source)}`, fields); }
   setWarmUp(source, fields) { return this._call("PUT", `/v1/warm-ups/${encodeURIComponent(source)}`, fields); }

@@ -133,6 +133,26 @@ class Calls(Transport):
         """Returns one page of events, with coverage."""
         return self._call("GET", "/v1/log/events", fields)
 
+    def get_login_methods(self) -> types.LoginMethods:
+        """Returns the ways to log in that this installation has."""
+        return self._call("GET", "/v1/login", {})
+
+    def begin_single_sign_on(self, **fields: Unpack[types.BeginSingleSignOnRequest]) -> types.SingleSignOn:
+        """Begins a login by OpenID Connect."""
+        return self._call("POST", "/v1/login/begin-sso", fields)
+
+    def finish_single_sign_on(self, **fields: Unpack[types.FinishSingleSignOnRequest]) -> types.LoginSession:
+        """Checks the provider's answer, and begins a session."""
+        return self._call("POST", "/v1/login/finish-sso", fields)
+
+    def send_login_link(self, **fields: Unpack[types.SendLoginLinkRequest]) -> types.SendLoginLinkResponse:
+        """Mails a link to a person."""
+        return self._call("POST", "/v1/login/send-link", fields)
+
+    def use_login_link(self, **fields: Unpack[types.UseLoginLinkRequest]) -> types.LoginSession:
+        """Uses up a link, and begins a session."""
+        return self._call("POST", "/v1/login/use-link", fields)
+
     def cancel_messages(self, **fields: Unpack[types.CancelSelectedRequest]) -> types.CancelSelectedResponse:
         """Cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet."""
         return self._call("POST", "/v1/messages/cancel", fields)
@@ -149,9 +169,9 @@ class Calls(Transport):
         """Returns one page of jobs, with message_id."""
         return self._call("GET", f"/v1/messages/{segment(id)}", fields)
 
-    def cancel_message(self, id: str) -> types.CancelResponse:
+    def cancel_message(self, id: str, **fields: Unpack[types.CancelMessageParams]) -> types.CancelResponse:
         """Cancels a message for all its recipients, or one recipient's job, if it is not sent yet."""
-        return self._call("POST", f"/v1/messages/{segment(id)}/cancel", {})
+        return self._call("POST", f"/v1/messages/{segment(id)}/cancel", fields)
 
     def get_message_content(self, id: str, **fields: Unpack[types.GetMessageContentParams]) -> types.KeptContent:
         """Returns a message as it was accepted, without the fields that are added for each recipient, such as its signature."""
@@ -160,6 +180,14 @@ class Calls(Transport):
     def explain_message(self, id: str, **fields: Unpack[types.ExplainMessageParams]) -> types.ExplainResponse:
         """Explains for each recipient of a message, or for one recipient's job, what it waits for and what would speed it up."""
         return self._call("GET", f"/v1/messages/{segment(id)}/explain", fields)
+
+    def resend_message(self, id: str, **fields: Unpack[types.ResendMessageParams]) -> types.SubmitResponse:
+        """Sends a message again to the same recipient, from its kept content."""
+        return self._call("POST", f"/v1/messages/{segment(id)}/resend", fields)
+
+    def retry_message(self, id: str, **fields: Unpack[types.RetryMessageParams]) -> types.RetryResponse:
+        """Makes a deferred message, or one recipient's job, due now."""
+        return self._call("POST", f"/v1/messages/{segment(id)}/retry", fields)
 
     def set_pool_rules(self, **fields: Unpack[types.SetPoolRulesRequest]) -> types.SetPoolRulesResponse:
         """Replaces all rules."""
@@ -212,6 +240,10 @@ class Calls(Transport):
     def get_statistics(self, **fields: Unpack[types.GetStatisticsParams]) -> types.StatisticsResponse:
         """Counts recipients by what happened to their mail."""
         return self._call("GET", "/v1/statistics", fields)
+
+    def get_campaign_activity(self, **fields: Unpack[types.GetCampaignActivityParams]) -> types.CampaignActivity:
+        """Returns when the mail of a campaign was delivered, opened and clicked, and its links."""
+        return self._call("GET", "/v1/statistics/campaign", fields)
 
     def list_suppressions(self, **fields: Unpack[types.ListSuppressionsParams]) -> Iterator[types.Suppression]:
         """Returns the current suppressions in pages."""
@@ -284,6 +316,22 @@ class Calls(Transport):
     def get_usage(self, **fields: Unpack[types.GetUsageParams]) -> types.Usage:
         """Returns a tenant's quotas, and how much of the daily quota it has used."""
         return self._call("GET", "/v1/usage", fields)
+
+    def list_users(self, **fields: Unpack[types.ListUsersParams]) -> Iterator[types.User]:
+        """Returns one entry for each role, in pages, sorted by tenant and address."""
+        return self._pages("/v1/users", fields, "users")
+
+    def remove_user(self, user: str, **fields: Unpack[types.RemoveUserParams]) -> types.RemoveUserResponse:
+        """Removes a person from a tenant, or from all."""
+        return self._call("DELETE", f"/v1/users/{segment(user)}", fields)
+
+    def set_user(self, user: str, **fields: Unpack[types.SetUserParams]) -> types.User:
+        """Gives a person a role, in place of the one that she has in this tenant."""
+        return self._call("PUT", f"/v1/users/{segment(user)}", fields)
+
+    def create_login_link(self, user: str) -> types.LoginLink:
+        """Returns a link that logs a person in once, within 15 minutes."""
+        return self._call("POST", f"/v1/users/{segment(user)}/login-link", {})
 
     def list_warm_ups(self) -> Iterator[types.WarmUp]:
         """Returns all warm-ups with their progress, sorted by source."""

@@ -84,6 +84,9 @@ AwsCredentials = TypedDict("AwsCredentials", {
     "secret_access_key": "str",
 })
 
+BeginSingleSignOnRequest = TypedDict("BeginSingleSignOnRequest", {
+}, total=False)
+
 # A list that the operator has named.
 Blocklist = TypedDict("Blocklist", {
     "kind": "BlocklistKind | None",
@@ -131,10 +134,42 @@ Caller = TypedDict("Caller", {
     "is_admin": "bool",
     "key_name": "str",
     "quotas": "Quotas | None",
+    "role": "Role | None",
     "scopes": "list[Scope]",
     "session": "str",
     "tenant": "str",
+    "tenants": "list[str]",
 })
+
+CampaignActivity = TypedDict("CampaignActivity", {
+    "deliveries_per_second": "float",
+    "hours": "list[CampaignHour]",
+    "links": "list[CampaignLink]",
+})
+
+# What happened in one hour of UTC.
+CampaignHour = TypedDict("CampaignHour", {
+    "clicks": "int",
+    "delivered": "int",
+    "opens": "int",
+    "start": "str | None",
+})
+
+CampaignLink = TypedDict("CampaignLink", {
+    "clicks": "int",
+    "url": "str",
+})
+
+# The first message of a campaign.
+CampaignStart = TypedDict("CampaignStart", {
+    "accepted_at": "str | None",
+    "send_at": "str | None",
+    "subject": "str",
+})
+
+CancelMessageParams = TypedDict("CancelMessageParams", {
+    "tenant": "str",
+}, total=False)
 
 CancelResponse = TypedDict("CancelResponse", {
     "cancelling_job_ids": "list[str]",
@@ -407,7 +442,18 @@ FieldError = TypedDict("FieldError", {
     "field": "str",
 })
 
+FinishSingleSignOnRequest = TypedDict("FinishSingleSignOnRequest", {
+    "attempt": "str",
+    "code": "str",
+    "state": "str",
+}, total=False)
+
 GetAwsCredentialsRequest = TypedDict("GetAwsCredentialsRequest", {
+}, total=False)
+
+GetCampaignActivityParams = TypedDict("GetCampaignActivityParams", {
+    "tenant": "str",
+    "campaign": "str",
 }, total=False)
 
 GetDmarcSummaryParams = TypedDict("GetDmarcSummaryParams", {
@@ -472,6 +518,7 @@ GetStatisticsParams = TypedDict("GetStatisticsParams", {
     "group_by": "list[Dimension]",
     "group_by_tags": "list[str]",
     "limit": "int",
+    "time_zone": "str",
     "from_domain": "str",
     "campaign": "str",
     "provider": "str",
@@ -558,7 +605,7 @@ ImportedAddress = TypedDict("ImportedAddress", {
     "since": "str | datetime | None",
 }, total=False)
 
-# The length of the periods of statistics, in UTC.
+# The length of the periods of statistics.
 Interval = Literal["hour", "day"]
 
 # The state of one recipient's copy.
@@ -637,6 +684,7 @@ ListAuditEntriesParams = TypedDict("ListAuditEntriesParams", {
     "until": "str | datetime",
     "page_token": "str",
     "page_size": "int",
+    "without_searches": "bool",
 }, total=False)
 
 ListAuditEntriesResponse = TypedDict("ListAuditEntriesResponse", {
@@ -750,6 +798,17 @@ ListTlsExemptionsResponse = TypedDict("ListTlsExemptionsResponse", {
     "exemptions": "list[TlsExemption]",
 })
 
+ListUsersParams = TypedDict("ListUsersParams", {
+    "tenant": "str",
+    "page_token": "str",
+    "page_size": "int",
+}, total=False)
+
+ListUsersResponse = TypedDict("ListUsersResponse", {
+    "next_page_token": "str",
+    "users": "list[User]",
+})
+
 ListWarmUpsResponse = TypedDict("ListWarmUpsResponse", {
     "warm_ups": "list[WarmUp]",
 })
@@ -829,6 +888,7 @@ LogEntry = TypedDict("LogEntry", {
     "state": "JobState | None",
     "state_event": "Event | None",
     "tags": "dict[str, str]",
+    "tenant": "str",
     "unsubscribed": "bool",
 })
 
@@ -850,6 +910,21 @@ LogOutResponse = TypedDict("LogOutResponse", {
 
 # What has happened to a recipient's mail.
 LogStatus = Literal["queued", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "suppressed", "accepted", "bounced_late", "complained", "unsubscribed", "opened", "clicked", "unknown"]
+
+LoginLink = TypedDict("LoginLink", {
+    "expires_at": "str | None",
+    "url": "str",
+})
+
+LoginMethods = TypedDict("LoginMethods", {
+    "console_url": "str",
+    "has_single_sign_on": "bool",
+})
+
+LoginSession = TypedDict("LoginSession", {
+    "expires_at": "str | None",
+    "token": "str",
+})
 
 # What was submitted, and by whom.
 MessageSummary = TypedDict("MessageSummary", {
@@ -1004,6 +1079,13 @@ RemoveTenantResponse = TypedDict("RemoveTenantResponse", {
 RemoveTlsExemptionResponse = TypedDict("RemoveTlsExemptionResponse", {
 })
 
+RemoveUserParams = TypedDict("RemoveUserParams", {
+    "tenant": "str",
+}, total=False)
+
+RemoveUserResponse = TypedDict("RemoveUserResponse", {
+})
+
 RemoveWebhookParams = TypedDict("RemoveWebhookParams", {
     "tenant": "str",
 }, total=False)
@@ -1035,6 +1117,11 @@ ReputationCheck = TypedDict("ReputationCheck", {
     "result": "CheckResult | None",
 })
 
+ResendMessageParams = TypedDict("ResendMessageParams", {
+    "idempotency_key": "str",
+    "tenant": "str",
+}, total=False)
+
 ResumeRequest = TypedDict("ResumeRequest", {
     "for_good": "bool",
     "selection": "Selection | None",
@@ -1047,6 +1134,10 @@ ResumeResponse = TypedDict("ResumeResponse", {
     "still_suspended": "int",
     "suspension": "Suspension | None",
 })
+
+RetryMessageParams = TypedDict("RetryMessageParams", {
+    "tenant": "str",
+}, total=False)
 
 RetryRequest = TypedDict("RetryRequest", {
     "selection": "Selection | None",
@@ -1063,6 +1154,9 @@ RevokeKeyParams = TypedDict("RevokeKeyParams", {
 
 RevokeKeyResponse = TypedDict("RevokeKeyResponse", {
 })
+
+# A set of scopes.
+Role = Literal["viewer", "support", "owner", "operator"]
 
 RotateDkimParams = TypedDict("RotateDkimParams", {
     "dkim": "DkimOptions | None",
@@ -1081,7 +1175,7 @@ RotateWebhookSecretResponse = TypedDict("RotateWebhookSecretResponse", {
 })
 
 # What an API key may do.
-Scope = Literal["send", "read", "domains", "keys", "webhooks", "content", "erase"]
+Scope = Literal["send", "read", "domains", "keys", "webhooks", "content", "erase", "support", "preview", "people"]
 
 SearchLogParams = TypedDict("SearchLogParams", {
     "tenant": "str",
@@ -1104,6 +1198,8 @@ SearchLogParams = TypedDict("SearchLogParams", {
     "tags": "list[str]",
     "page_token": "str",
     "page_size": "int",
+    "recipient_prefix": "str",
+    "id": "str",
 }, total=False)
 
 SearchResponse = TypedDict("SearchResponse", {
@@ -1121,6 +1217,13 @@ Selection = TypedDict("Selection", {
     "provider": "str",
     "tenant": "str",
 }, total=False)
+
+SendLoginLinkRequest = TypedDict("SendLoginLinkRequest", {
+    "user": "str",
+}, total=False)
+
+SendLoginLinkResponse = TypedDict("SendLoginLinkResponse", {
+})
 
 # A domain that a tenant sends from.
 SendingDomain = TypedDict("SendingDomain", {
@@ -1209,6 +1312,11 @@ SetTrackingHostParams = TypedDict("SetTrackingHostParams", {
     "tenant": "str",
 }, total=False)
 
+SetUserParams = TypedDict("SetUserParams", {
+    "role": "Role | None",
+    "tenant": "str",
+}, total=False)
+
 SetWarmUpParams = TypedDict("SetWarmUpParams", {
     "first_stage": "int",
     "merge": "bool",
@@ -1227,6 +1335,11 @@ Severity = Literal["warning", "critical"]
 Share = TypedDict("Share", {
     "part": "int",
     "whole": "int",
+})
+
+SingleSignOn = TypedDict("SingleSignOn", {
+    "attempt": "str",
+    "url": "str",
 })
 
 SoftBounce = TypedDict("SoftBounce", {
@@ -1293,6 +1406,7 @@ StatisticsResponse = TypedDict("StatisticsResponse", {
 # The counts of one period and group.
 StatisticsRow = TypedDict("StatisticsRow", {
     "campaign": "str",
+    "campaign_start": "CampaignStart | None",
     "class": "Class | None",
     "counts": "Counts | None",
     "first_hour": "str | None",
@@ -1533,6 +1647,19 @@ Usage = TypedDict("Usage", {
     "quotas": "Quotas | None",
     "resets_at": "str | None",
     "tenant": "str",
+})
+
+UseLoginLinkRequest = TypedDict("UseLoginLinkRequest", {
+    "token": "str",
+}, total=False)
+
+# A person in one tenant.
+User = TypedDict("User", {
+    "added_at": "str | None",
+    "last_login_at": "str | None",
+    "role": "Role | None",
+    "tenant": "str",
+    "user": "str",
 })
 
 VerifyDomainParams = TypedDict("VerifyDomainParams", {
