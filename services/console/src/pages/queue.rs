@@ -1,11 +1,11 @@
 //! What waits, which limit binds, and the orders that hold mail back or release it.
 
-pub(crate) mod paused;
+pub(crate) mod suspended;
 
 use api::json::short;
 use api::v1::{
-    CancelSelectedRequest, Class, Grouping, Limit, ResumeRequest, RetryRequest, Scope, Selection,
-    SuspendRequest, Suspension, TopRequest, TopResponse, TopRow,
+    CancelSelectedRequest, Class, Grouping, Limit, ListSuspensionsRequest, ResumeRequest,
+    RetryRequest, Scope, Selection, SuspendRequest, Suspension, TopRequest, TopResponse, TopRow,
 };
 use tonic::Status;
 
@@ -161,6 +161,12 @@ pub(super) fn describe(selection: &Selection) -> String {
     Vec::from_iter(parts.map(|(name, value)| format!("{name} {value}"))).join(", ")
 }
 
+/// The current suspensions that the person may see.
+pub(super) async fn all_suspensions(visit: &Visit) -> Result<Vec<Suspension>, Status> {
+    let listed = visit.api.operations().list_suspensions(ListSuspensionsRequest {}).await?;
+    Ok(listed.into_inner().suspensions)
+}
+
 /// A card with these suspensions, if there are any.
 pub(super) fn suspensions(visit: &Visit, suspensions: &[Suspension]) -> Option<Card> {
     let rows = suspensions.iter().map(|suspension| {
@@ -171,7 +177,7 @@ pub(super) fn suspensions(visit: &Visit, suspensions: &[Suspension]) -> Option<C
             stack(capital(&format!("{part}{}", describe(&selection))), &suspension.warning),
             stack(sentence(&suspension.reason), format!("by {by}")),
             ago(suspension.until, visit.now),
-            paused::review_button(visit, &selection),
+            suspended::review_button(visit, &selection),
         ]
     });
     let columns = [Main("Mail"), Prose("Reason"), Text("Ends"), Actions];
@@ -263,7 +269,7 @@ pub(crate) async fn resume(visit: Visit) -> Outcome {
         "The suspension has ended for {about}{}.{rest}{again}",
         count(answer.due, "message")
     );
-    done(paused::way_on(&visit), text)
+    done(suspended::way_on(&visit), text)
 }
 
 fn retry_button(visit: &Visit, selection: &Selection, text: &str) -> Html {
@@ -293,5 +299,5 @@ pub(crate) async fn cancel(visit: Visit) -> Outcome {
         reason: visit.text("reason"),
     };
     let answer = visit.api.operations().cancel_selected(request).await?.into_inner();
-    done(paused::way_on(&visit), format!("Cancelling {}.", count(answer.cancelling, "message")))
+    done(suspended::way_on(&visit), format!("Cancelling {}.", count(answer.cancelling, "message")))
 }
