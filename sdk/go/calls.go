@@ -771,6 +771,8 @@ type GetIdentityParams struct {
 type GetMessageContentParams struct {
 	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
+	// Also return the decoded bytes of the attachment with this number.
+	Attachment int `json:"attachment,omitzero"`
 }
 
 type GetMessageParams struct {
@@ -1009,6 +1011,8 @@ type JobStatus struct {
 }
 
 type KeptAttachment struct {
+	// The decoded bytes, if `GetContentRequest.attachment` asks for this one.
+	Content []byte `json:"content,omitzero"`
 	// What the HTML refers to after `cid:`.
 	ContentID string `json:"content_id,omitzero"`
 	// Such as "application/pdf".

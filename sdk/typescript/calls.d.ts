@@ -650,6 +650,8 @@ export interface GetIdentityParams {
 export interface GetMessageContentParams {
   /** The tenant. */
   tenant?: string;
+  /** Also return the decoded bytes of the attachment with this number. */
+  attachment?: number;
 }
 
 export interface GetMessageParams {
@@ -858,6 +860,8 @@ export interface JobStatus {
 }
 
 export interface KeptAttachment {
+  /** The decoded bytes, if `GetContentRequest.attachment` asks for this one. */
+  content: string;
   /** What the HTML refers to after `cid:`. */
   content_id: string;
   /** Such as "application/pdf". */

@@ -471,6 +471,7 @@ GetIdentityParams = TypedDict("GetIdentityParams", {
 
 GetMessageContentParams = TypedDict("GetMessageContentParams", {
     "tenant": "str",
+    "attachment": "int",
 }, total=False)
 
 GetMessageParams = TypedDict("GetMessageParams", {
@@ -620,6 +621,7 @@ JobStatus = TypedDict("JobStatus", {
 })
 
 KeptAttachment = TypedDict("KeptAttachment", {
+    "content": "str",
     "content_id": "str",
     "content_type": "str",
     "filename": "str",
