@@ -14,13 +14,13 @@ use crate::print::{plural, print, refused};
 pub struct CancelArgs {
     /// Message id or job id, as `send` printed it.
     #[arg(
-        required_unless_present_any = ["campaign", "tenant", "domain", "class"],
+        required_unless_present_any = ["campaign", "tenant", "domain", "class", "all"],
         conflicts_with_all = ["campaign", "domain", "class"]
     )]
     id: Option<String>,
 
     /// All waiting mail of the tenant that --tenant names.
-    #[arg(long, conflicts_with_all = ["id", "campaign", "domain", "class"])]
+    #[arg(long, requires = "tenant", conflicts_with_all = ["id", "campaign", "domain", "class"])]
     all: bool,
 
     #[command(flatten)]
