@@ -102,6 +102,9 @@ generate/baseline: ## Make today's protos the baseline of `make lint WHAT=proto`
 	@deploy/tools.sh buf
 	.tools/bin/buf build proto --exclude-source-info --output proto/baseline.binpb
 
+generate/fixture: tools build ## Keep this version's data in tests/fixtures, for the test of upgrades (needs root)
+	$(SERVER_TEST) tests/fixtures/make.py target/debug/postrider
+
 generate/screenshot: tools build ## Take the README's picture of the demo again: docs/images/demo.svg
 	docs/images/screenshot.py docs/images/demo.svg target/debug/postrider demo
 

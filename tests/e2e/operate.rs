@@ -10,6 +10,7 @@ mod mismatched_settings_are_logged;
 mod nothing_fills_up_unseen;
 mod one_domains_mail_can_be_removed;
 mod operators_see_what_limits_mail;
+mod stored_data_stays_readable;
 mod suspended_mail_waits;
 mod the_cli_keeps_its_conventions;
 mod the_cli_supports_tls;
