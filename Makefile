@@ -262,7 +262,7 @@ sdk: tools build ## Install the SDKs, and send through a proxy that drops answer
 	@deploy/tools.sh webhooks
 	@tests/scripts/with-trial.sh .tools/webhooks/bin/python sdk/test/run.py
 
-# FUZZ_RUNS changes the number of inputs, which is 10 million for each parser.
+# FUZZ_SECONDS changes the time, which is five minutes for each parser. FUZZ_TARGETS="links forms" selects parsers.
 fuzz: ## Fuzz the parsers of untrusted input (needs a nightly compiler)
 	@deploy/tools.sh fuzz
 	@tests/scripts/fuzz.sh
