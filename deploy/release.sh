@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
-# The steps of a release. They write to target/dist. CONTRIBUTING.md describes the process.
+# The steps of a release. All but `tests` write to target/dist. CONTRIBUTING.md describes the process.
 #
-# Usage: deploy/release.sh check|binary|package|image|chart|sbom|checksums|publish
+# Usage: deploy/release.sh tests [TEXT...]
+#        deploy/release.sh check|binary|package|image|chart|sbom|checksums|publish
 #
+#   TEXT        runs only the tests whose commands contain it, also if they have passed
+#   DIRECTORY   for the clone, the logs and the results; by default ~/.cache/postrider-VERSION (tests)
 #   TAG         the Git tag, such as v0.1.0 (check, publish)
 #   BINARY      the file to package; by default `make production` builds it (binary, package)
 #   BASE        a base image instead of the Dockerfile's (image)
@@ -27,6 +30,54 @@ fail() {
 # Prints this version's section of the changelog.
 notes() {
     awk -v heading="## [$version]" '/^## / { inside = index($0, heading) == 1; next } inside' CHANGELOG.md
+}
+
+# Prints the commands that CONTRIBUTING.md lists as the tests of a release.
+test_commands() {
+    awk '/^#+ / { inside = $0 == "### Test the commit" } inside && /^make / { sub(/ *#.*/, ""); print }' CONTRIBUTING.md
+}
+
+# Succeeds if the command $1 contains one of the texts $3... Without texts, if the file $2 does not say that it has passed.
+is_due() {
+    local text
+    if [ $# = 2 ]; then ! grep -qs '^passed' "$2"; return; fi
+    for text in "${@:3}"; do
+        if [[ $1 == *"$text"* ]]; then return 0; fi
+    done
+    return 1
+}
+
+# Runs the command $1 in the current directory. Writes its output to $2.log, and its row of the table to $2.result.
+run_test() {
+    local began=$SECONDS result=passed
+    echo "$1 > $2.log" >&2
+    rm -f "$2.result"
+    env --unset CARGO_TARGET_DIR bash -c "$1" </dev/null >"$2.log" 2>&1 || result=FAILED
+    printf '%s | %d min %02d s | %s\n' "$result" $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)) "$(git rev-parse --short=8 HEAD)" >"$2.result"
+}
+
+# Tests the current commit in a clone. A failure does not stop the other tests.
+tests() {
+    local directory commands command file row status=0
+    directory=$(realpath --canonicalize-missing "${DIRECTORY:-$HOME/.cache/postrider-$version}")
+    git diff --quiet HEAD || echo "warning: changes that are not committed are not tested" >&2
+    git init --quiet "$directory/clone"
+    git -C "$directory/clone" fetch --quiet --depth 1 "$PWD" HEAD
+    cd "$directory/clone"
+    git checkout --quiet --force --detach FETCH_HEAD
+    mapfile -t commands < <(test_commands)
+    [ ${#commands[@]} -gt 0 ] || fail 'CONTRIBUTING.md has no commands under "Test the commit"'
+    for command in "${commands[@]}"; do
+        file=$directory/${command//[ =]/-}
+        if is_due "$command" "$file.result" "$@"; then run_test "$command" "$file"; fi
+    done
+    printf '| step | result | time | commit |\n|---|---|---|---|\n'
+    for command in "${commands[@]}"; do
+        row=$(cat "$directory/${command//[ =]/-}.result" 2>/dev/null || echo 'not run | |')
+        echo "| $command | $row |"
+        [[ $row == passed* ]] || status=1
+    done
+    return "$status"
 }
 
 check() {
@@ -140,6 +191,7 @@ publish() {
 
 mkdir -p "$dist"
 case ${1:-} in
+tests) "$@" ;;
 check | binary | package | image | chart | sbom | checksums | publish) "$1" ;;
-*) fail "usage: $0 check|binary|package|image|chart|sbom|checksums|publish" ;;
+*) fail "usage: $0 tests|check|binary|package|image|chart|sbom|checksums|publish" ;;
 esac
