@@ -102,6 +102,9 @@ generate/baseline: ## Make today's protos the baseline of `make lint WHAT=proto`
 	@deploy/tools.sh buf
 	.tools/bin/buf build proto --exclude-source-info --output proto/baseline.binpb
 
+generate/fixture: tools build ## Keep this version's data in tests/fixtures, for the test of upgrades (needs root)
+	$(SERVER_TEST) tests/fixtures/make.py target/debug/postrider
+
 generate/screenshot: tools build ## Take the README's picture of the demo again: docs/images/demo.svg
 	docs/images/screenshot.py docs/images/demo.svg target/debug/postrider demo
 
@@ -259,7 +262,7 @@ sdk: tools build ## Install the SDKs, and send through a proxy that drops answer
 	@deploy/tools.sh webhooks
 	@tests/scripts/with-trial.sh .tools/webhooks/bin/python sdk/test/run.py
 
-# FUZZ_RUNS changes the number of inputs, which is 10 million for each parser.
+# FUZZ_SECONDS changes the time, which is five minutes for each parser. FUZZ_TARGETS="links forms" selects parsers.
 fuzz: ## Fuzz the parsers of untrusted input (needs a nightly compiler)
 	@deploy/tools.sh fuzz
 	@tests/scripts/fuzz.sh
