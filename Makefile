@@ -89,6 +89,12 @@ lint/workflows: ## Check the GitHub Actions workflows
 	@deploy/tools.sh actionlint
 	.tools/bin/actionlint .github/workflows/*.yaml
 
+docs: ## Build the documentation site, and check all links between pages: target/docs/site
+	@deploy/tools.sh docs
+	.tools/docs/bin/python -B docs/site/prepare.py
+	.tools/docs/bin/zensical build --strict --config-file target/docs/mkdocs.yml
+	@echo 'To read it: python3 -m http.server --bind 127.0.0.1 --directory target/docs/site'
+
 generate: $(call chosen,generate,text) ## Update generated files; by default all that are made from the code
 
 generate/text: ## Write the configuration reference, OpenAPI, the SDKs' types, the list of metrics, dashboards, alerts and runbooks

@@ -13,6 +13,7 @@
 #   collector      the OpenTelemetry Collector, built with Go
 #   dkimpy         dkimpy, for `make interop WHAT=tracking`
 #   dnssec         unbound and ldnsutils, for the tests of DANE and MTA-STS
+#   docs           Zensical, for `make docs`
 #   fuzz           cargo-fuzz
 #   ghost          Ghost, with the Node that it needs
 #   image          buildah
@@ -257,6 +258,7 @@ dnssec)
     [ -x /usr/sbin/unbound ] || from_debian unbound
     has ldns-signzone || from_debian ldnsutils
     ;;
+docs) python_environment docs zensical==0.1.6 markdown==3.11.5 pymdown-extensions==14.0.1 ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
 rbldnsd) [ -x /usr/sbin/rbldnsd ] || from_debian rbldnsd ;;

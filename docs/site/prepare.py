@@ -1,0 +1,145 @@
+"""Writes Zensical's input to target/docs: the repository's pages, the API reference, and the navigation.
+
+The pages are written for a git host. Their copies get the links and the indentation that Zensical needs.
+The navigation is docs/README.md: each heading is a section, and each link an entry.
+
+Fails if a link names a file that does not exist, or if the navigation lacks a page. Zensical then checks the anchors.
+"""
+
+import json
+import os
+import re
+import shutil
+import sys
+from pathlib import Path
+
+import api_reference
+
+DOCS = Path("docs")
+INDEX = DOCS / "README.md"
+OUTPUT = Path("target/docs")
+PAGES = ["docs/**/*.md", "*.md", "sdk/README.md", "sdk/*/README.md", "helm/postrider/README.md"]
+FILES = ["docs/openapi.json", "docs/images/*.png", "docs/images/*.svg"]
+ASSETS = ["docs/site/site.css", "services/console/assets/icon.svg", "services/console/assets/inter.*"]
+# Where links to source code lead, such as https://github.com/OWNER/NAME/blob/main. Without it, they become plain text.
+SOURCE_URL = os.environ.get("SOURCE_URL")
+
+FENCE = r"^ *```.*\n(?s:.*?)^ *``` *$"
+CODE = r"``.+?``|`[^`]+`"
+# Code is matched too, so that nothing in it is taken for a link.
+LINK = re.compile(rf"{FENCE}|{CODE}|\[(?P<text>(?:{CODE}|[^][`])*)\]\((?P<path>[^)#\s]*)(?P<anchor>#[^)\s]*)?\)", re.M)
+LIST_ITEM = re.compile(r"([-*]|\d+\.) +")
+
+problems = []
+
+
+def main():
+    pages = {path: path.read_text() for path in find(PAGES)}
+    pages[DOCS / "adr/README.md"] = list_of_decisions(pages)
+    pages |= api_reference.pages(json.loads((DOCS / "openapi.json").read_text()), DOCS / "reference")
+
+    shutil.rmtree(OUTPUT, ignore_errors=True)
+    for path, text in pages.items():
+        write(on_site(path), with_wide_lists(with_site_links(path, text, pages)).encode())
+    for path in find(FILES):
+        write(on_site(path), path.read_bytes())
+    for path in find(ASSETS):
+        write(Path("assets", path.name), path.read_bytes())
+    settings = (DOCS / "site/zensical.yaml").read_text()
+    (OUTPUT / "mkdocs.yml").write_text(f"{settings}\nnav: {json.dumps(navigation(pages))}\n")
+    if problems:
+        sys.exit("\n".join(problems))
+
+
+def find(patterns):
+    return [path for pattern in patterns for path in sorted(Path().glob(pattern))]
+
+
+def write(path, content):
+    path = OUTPUT / "pages" / path
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(content)
+
+
+def on_site(path):
+    """The site's root is docs/. Pages from elsewhere are in project/."""
+    return path.relative_to(DOCS) if path.is_relative_to(DOCS) else "project" / path
+
+
+def title(text):
+    return re.search(r"^# (.*)", text, re.M)[1].replace("`", "")
+
+
+def list_of_decisions(pages):
+    links = [f"- [{title(text)}]({path.name})\n" for path, text in pages.items() if path.parent == DOCS / "adr"]
+    return "# Design decisions\n\n" + "".join(links)
+
+
+def target_of(link, page, pages):
+    """The file that a link on `page` leads to. A folder stands for its README."""
+    target = Path(os.path.normpath(page.parent / link["path"]))
+    return target / "README.md" if target / "README.md" in pages else target
+
+
+def with_site_links(page, text, pages):
+    def rewrite(link):
+        if not link["path"] or ":" in link["path"]:
+            return link[0]
+        target, anchor = target_of(link, page, pages), link["anchor"] or ""
+        if target in pages or target in find(FILES):
+            return f"[{link['text']}]({os.path.relpath(on_site(target), on_site(page).parent)}{anchor})"
+        if not target.exists():
+            line = text.count("\n", 0, link.start()) + 1
+            problems.append(f"{page}:{line}: the link to {link['path']} is dead")
+        return f"[{link['text']}]({SOURCE_URL}/{target}{anchor})" if SOURCE_URL else link["text"]
+
+    return LINK.sub(rewrite, text)
+
+
+def with_wide_lists(text):
+    """Zensical needs four spaces for each level of a list, and an empty line before a list and around a block in it."""
+    lines, margins, in_fence = [], [], False
+    for line in text.splitlines():
+        content = line.lstrip(" ")
+        indent = len(line) - len(content)
+        if content and not in_fence:
+            margins = [margin for margin in margins if margin <= indent]
+        widened = "    " * len(margins) + line[margins[-1] if margins else 0 :]
+        if content.startswith("```"):
+            in_fence = not in_fence
+            lines += ["", widened] if in_fence else [widened, ""]
+        elif not in_fence and (item := LIST_ITEM.match(content)):
+            margins.append(indent + item.end())
+            lines += ["", widened]
+        else:
+            lines.append(widened)
+    return "\n".join(lines) + "\n"
+
+
+def navigation(pages):
+    sections = {}
+    for section in pages[INDEX].split("\n## ")[1:]:
+        links = [link for link in LINK.finditer(section) if link["path"]]
+        sections[section.partition("\n")[0]] = [(link["text"], target_of(link, INDEX, pages), link["anchor"]) for link in links]
+    # The OpenAPI document stands for the reference that is made from it.
+    reference = {DOCS / "openapi.json": DOCS / "reference/README.md"}
+    named = {INDEX} | {reference.get(target, target) for links in sections.values() for _, target, anchor in links if not anchor}
+    unlisted = [path for path in pages if path not in named]
+
+    def entry(label, target, anchor):
+        target = reference.get(target, target)
+        address = f"{on_site(target)}{anchor or ''}"
+        # A folder's README brings the pages below it that the index does not name.
+        is_folder = target.name == "README.md" and target.parent != Path() and not anchor
+        below = [path for path in unlisted if is_folder and path.is_relative_to(target.parent)]
+        for path in below:
+            unlisted.remove(path)
+        return {label: [address, *({title(pages[path]): str(on_site(path))} for path in below)] if below else address}
+
+    entries = [{name: [entry(*link) for link in links if link[1] in pages or link[1] in reference]} for name, links in sections.items()]
+    problems.extend(f"{path}: add a link to this page to {INDEX}" for path in unlisted)
+    return [{"Overview": "README.md"}, *entries]
+
+
+if __name__ == "__main__":
+    main()
