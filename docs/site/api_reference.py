@@ -43,18 +43,19 @@ def call(operation, schemas):
     if operation.get("security") == []:
         yield "This call needs no API key."
     if operation["parameters"]:
-        yield "#### Parameters"
+        yield "**Parameters**"
     for parameter in operation["parameters"]:
         notes = [f"in the {parameter['in']}", *(["required"] if parameter.get("required") else [])]
         yield field(parameter["name"], parameter["schema"] | parameter, notes)
     for name, body in [("Request", operation.get("requestBody", {})), ("Response", operation["responses"]["200"])]:
         for media_type, content in body.get("content", {}).items():
-            yield f"#### {name}" + ("" if media_type == "application/json" else f" as `{media_type}`")
+            yield f"**{name}**" + ("" if media_type == "application/json" else f" as `{media_type}`")
             if "example" in content:
                 yield f"```json\n{json.dumps(content['example'], indent=2)}\n```"
             if "x-itemSchema" in content:
                 yield prose(body)
-            yield from fields(schemas[name_of(content.get("schema") or content["x-itemSchema"])]) or ["An empty object."]
+            schema = content.get("schema") or content["x-itemSchema"]
+            yield from fields(schemas[name_of(schema)] if "$ref" in schema else schema) or ["An empty object."]
 
 
 def types(schemas, other_pages):
@@ -71,7 +72,8 @@ def fields(schema):
 
 
 def field(name, schema, notes):
-    return f"`{name}` *{', '.join([type_of(schema), *notes])}*\n:   {textwrap.indent(prose(schema), '    ').lstrip()}"
+    description = textwrap.indent(prose(schema), "    ").lstrip()
+    return f"`{name}` *{', '.join([type_of(schema), *notes])}*\n:   {description}"
 
 
 def type_of(schema):
@@ -99,4 +101,5 @@ def heading(identifier):
 def prose(described):
     """A description as Markdown. The pages that it names become links, and <name> is no HTML."""
     text = re.sub(r"`[^`]*`|<", lambda found: "&lt;" if found[0] == "<" else found[0], described.get("description", ""))
+    text = text.replace("\nErrors", "\n\nErrors")
     return re.sub(r"\bdocs/([\w/-]+\.md)", r"[\1](../\1)", text)

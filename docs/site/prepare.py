@@ -17,6 +17,8 @@ import api_reference
 
 DOCS = Path("docs")
 INDEX = DOCS / "README.md"
+OPENAPI = DOCS / "openapi.json"
+REFERENCE = DOCS / "reference"
 OUTPUT = Path("target/docs")
 PAGES = ["docs/**/*.md", "*.md", "sdk/README.md", "sdk/*/README.md", "helm/postrider/README.md"]
 FILES = ["docs/openapi.json", "docs/images/*.png", "docs/images/*.svg"]
@@ -36,7 +38,7 @@ problems = []
 def main():
     pages = {path: path.read_text() for path in find(PAGES)}
     pages[DOCS / "adr/README.md"] = list_of_decisions(pages)
-    pages |= api_reference.pages(json.loads((DOCS / "openapi.json").read_text()), DOCS / "reference")
+    pages |= api_reference.pages(json.loads(OPENAPI.read_text()), REFERENCE)
 
     shutil.rmtree(OUTPUT, ignore_errors=True)
     for path, text in pages.items():
@@ -76,8 +78,10 @@ def list_of_decisions(pages):
 
 
 def target_of(link, page, pages):
-    """The file that a link on `page` leads to. A folder stands for its README."""
+    """The file that a link on `page` leads to. A folder stands for its README, and in the index, the OpenAPI document for the API reference."""
     target = Path(os.path.normpath(page.parent / link["path"]))
+    if (page, target) == (INDEX, OPENAPI):
+        target = REFERENCE
     return target / "README.md" if target / "README.md" in pages else target
 
 
@@ -119,26 +123,25 @@ def with_wide_lists(text):
 def navigation(pages):
     sections = {}
     for section in pages[INDEX].split("\n## ")[1:]:
-        links = [link for link in LINK.finditer(section) if link["path"]]
-        sections[section.partition("\n")[0]] = [(link["text"], target_of(link, INDEX, pages), link["anchor"]) for link in links]
-    # The OpenAPI document stands for the reference that is made from it.
-    reference = {DOCS / "openapi.json": DOCS / "reference/README.md"}
-    named = {INDEX} | {reference.get(target, target) for links in sections.values() for _, target, anchor in links if not anchor}
-    unlisted = [path for path in pages if path not in named]
+        links = [(link["text"], target_of(link, INDEX, pages), link["anchor"]) for link in LINK.finditer(section) if link["path"]]
+        sections[section.partition("\n")[0]] = [link for link in links if link[1] in pages]
+    listed = {INDEX} | {page for links in sections.values() for _, page, anchor in links if not anchor}
+    unlisted = [page for page in pages if page not in listed]
 
-    def entry(label, target, anchor):
-        target = reference.get(target, target)
-        address = f"{on_site(target)}{anchor or ''}"
+    def entry(label, page, anchor):
+        if anchor:
+            return {label: f"{on_site(page).with_suffix('')}/{anchor}"}
         # A folder's README brings the pages below it that the index does not name.
-        is_folder = target.name == "README.md" and target.parent != Path() and not anchor
-        below = [path for path in unlisted if is_folder and path.is_relative_to(target.parent)]
-        for path in below:
-            unlisted.remove(path)
-        return {label: [address, *({title(pages[path]): str(on_site(path))} for path in below)] if below else address}
+        is_folder = page.name == "README.md" and page.parent != Path()
+        below = [other for other in unlisted if is_folder and other.is_relative_to(page.parent)]
+        for other in below:
+            unlisted.remove(other)
+        children = [{title(pages[other]): str(on_site(other))} for other in below]
+        return {label: [{"Overview": str(on_site(page))}, *children] if children else str(on_site(page))}
 
-    entries = [{name: [entry(*link) for link in links if link[1] in pages or link[1] in reference]} for name, links in sections.items()]
-    problems.extend(f"{path}: add a link to this page to {INDEX}" for path in unlisted)
-    return [{"Overview": "README.md"}, *entries]
+    entries = [{name: [entry(*link) for link in links]} for name, links in sections.items()]
+    problems.extend(f"{page}: add a link to this page to {INDEX}" for page in unlisted)
+    return [{"Home": "README.md"}, *entries]
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ theme:
   font: false
   logo: assets/icon.svg
   favicon: assets/icon.svg
-  features: [content.code.copy, navigation.footer, navigation.indexes, navigation.path, navigation.prune]
+  features: [content.code.copy, navigation.footer, navigation.path]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
@@ -23,9 +23,8 @@ validation:
   invalid_links: true
   invalid_link_anchors: true
 
-# The pages must read the same on a git host, so they use no syntax of Zensical. Only the API reference needs def_list and attr_list.
+# The pages must read the same on a git host, so they use no syntax of Zensical. Only the API reference needs def_list.
 markdown_extensions:
-  - attr_list
   - def_list
   - sane_lists
   - tables
