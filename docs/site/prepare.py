@@ -42,7 +42,7 @@ def main():
 
     shutil.rmtree(OUTPUT, ignore_errors=True)
     for path, text in pages.items():
-        write(on_site(path), with_wide_lists(with_site_links(path, text, pages)).encode())
+        write(on_site(path), with_wide_lists(with_plain_bars(with_site_links(path, text, pages))).encode())
     for path in find(FILES):
         write(on_site(path), path.read_bytes())
     for path in find(ASSETS):
@@ -98,6 +98,11 @@ def with_site_links(page, text, pages):
         return f"[{link['text']}]({SOURCE_URL}/{target}{anchor})" if SOURCE_URL else link["text"]
 
     return LINK.sub(rewrite, text)
+
+
+def with_plain_bars(text):
+    """A git host needs a backslash before a bar in a table's code. Zensical would show it."""
+    return re.sub(r"^\|.*", lambda row: re.sub(CODE, lambda code: code[0].replace("\\|", "|"), row[0]), text, flags=re.M)
 
 
 def with_wide_lists(text):
