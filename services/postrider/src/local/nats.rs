@@ -12,9 +12,9 @@ use tokio::process::Command;
 
 use super::child::Child;
 use super::disk;
+use super::ports::free_ports;
 use super::programs::{self, Search};
 use super::secrets::random_key;
-use super::stack::free_ports;
 
 /// Long, because the server reads its whole store before it listens.
 const START_TIMEOUT: Duration = Duration::from_secs(120);

@@ -1,7 +1,6 @@
 //! Starts a whole cluster on loopback: NATS, Redis, the simulator, ingest and workers, each as a process.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
-use std::ops::Range;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,11 +8,11 @@ use access::secret::key_sha256;
 use anyhow::{Context as _, bail, ensure};
 use cli::ServerArgs;
 use ingest::config::{ListenerTls, RawApiKey, Tls};
-use rand::RngExt as _;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
 use super::certificate::own_certificate;
+use super::ports::free_ports;
 use super::secrets::random_key;
 use super::{Child, NatsServer, PostgresServer, RedisServer, disk, secrets, senders};
 use crate::config::RawConfig;
@@ -321,38 +320,6 @@ fn spawn(program: &Path, dir: &Path, service: &Service<'_>) -> anyhow::Result<Ch
 
 fn api_key(tenant: String, key: &str) -> RawApiKey {
     RawApiKey { tenant, key: None, key_sha256: Some(key_sha256(key)) }
-}
-
-/// A port of loopback that is free for TCP and UDP at this moment.
-pub fn free_port() -> anyhow::Result<SocketAddr> {
-    let port = free_ports(1)?.pop();
-    port.context("find a free port")
-}
-
-/// The address of every simulator's first provider.
-const FIRST_EXCHANGER: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
-
-/// Below the ephemeral range, so that no outgoing connection takes a port before its server binds it.
-const PORTS: Range<u16> = 10_000..32_000;
-
-/// Finds `count` different free ports at once. If you ask for them one by one, you can get the same port twice,
-/// because nothing listens there yet.
-pub fn free_ports(count: usize) -> anyhow::Result<Vec<SocketAddr>> {
-    let mut taken = Vec::new();
-    for _ in 0..100 * count {
-        if taken.len() == count {
-            break;
-        }
-        let port = rand::rng().random_range(PORTS);
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let exchanger = TcpListener::bind((FIRST_EXCHANGER, port));
-        let tcp = TcpListener::bind(address);
-        if let (Ok(tcp), Ok(udp), Ok(exchanger)) = (tcp, UdpSocket::bind(address), exchanger) {
-            taken.push((address, tcp, udp, exchanger));
-        }
-    }
-    ensure!(taken.len() == count, "too few ports of loopback are free for both TCP and UDP");
-    Ok(taken.iter().map(|(address, ..)| *address).collect())
 }
 
 /// Adds a certificate if there is none, and gives each SMTP listener with port 0 one of `ports`.
