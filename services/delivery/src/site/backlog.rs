@@ -55,12 +55,17 @@ impl Site {
         state.postponing.postponed() == 0 && state.waiting.len() as f64 <= capacity
     }
 
-    /// Removes the jobs above the site's share, the oldest first.
+    /// Removes the jobs above the site's share, the oldest first. Logs it once each time that the site becomes slow.
     pub(crate) fn shed(&self) -> Vec<ActiveJob> {
         let mut state = self.lock();
         let share = state.share;
         let shed = state.waiting.shed(share);
+        let begins = !shed.is_empty() && state.postponing.postponed() == 0;
         state.postponing.count_postponed(shed.len(), Instant::now());
+        drop(state);
+        if begins {
+            tracing::info!(provider = %self.provider(), "site is slow, jobs postponed");
+        }
         shed
     }
 

@@ -31,28 +31,22 @@ impl Sites {
         for (site, part) in slow.into_iter().zip(divide(room, &needs)) {
             let bytes = self.max_kept_bytes * part as u64 / room.max(1) as u64;
             site.set_share(self.min_share().min(part), part, bytes);
-            let postponed = self.postpone_above_share(&site);
-            if postponed > 0 {
-                tracing::info!(provider = %site.provider(), jobs = postponed, "site is slow, jobs postponed");
-            }
+            self.postpone_above_share(&site);
         }
     }
 
-    /// Postpones the jobs that a slow site does not keep, and returns how many these were. Postpones none if the site will
+    /// Postpones the jobs that a slow site does not keep. Postpones none if the site will
     /// soon have sent them all, and other sites have enough room: that saves their way through the queue.
-    pub(super) fn postpone_above_share(&self, site: &Site) -> usize {
+    pub(super) fn postpone_above_share(&self, site: &Site) {
         let (jobs, bytes) =
             (self.max_kept_jobs / SPARE_SHARE, self.max_kept_bytes / SPARE_SHARE as u64);
         let soon = 2 * self.sender.settler.ack_wait;
         if self.slow.has_more_than(jobs, bytes) && site.catches_up(soon) {
-            return 0;
+            return;
         }
-        let shed = site.shed();
-        let postponed = shed.len();
-        for active in shed {
+        for active in site.shed() {
             self.postpone_until_recalled(active, site.cause());
         }
-        postponed
     }
 
     /// Puts a job on the waitlist for `cause`, in the background. Ends it instead if it was cancelled while it waited
