@@ -92,8 +92,11 @@ async fn the_many_sites_of_one_provider_wait_in_the_queue() -> anyhow::Result<()
     const ADDRESS: &str = "127.0.9.1";
     let (first, all) = (sized(40, 400), sized(150, 20_000));
     let setup = setup().configured(|config| {
+        // The simulator adds its own exchanger to each domain. Under another name, it would take mail past the cap.
+        let (address, mx_hosts) =
+            (Some(ADDRESS.into()), vec!["all.mail.protection.outlook.com".into()]);
         config.mailsim.providers =
-            vec![RawProvider { address: Some(ADDRESS.into()), ..provider("microsoft365") }];
+            vec![RawProvider { address, mx_hosts, ..provider("microsoft365") }];
     });
     let mut cluster = setup.start_with(1).await?;
     let domain = |number| format!("d{number}.microsoft365.example");
