@@ -324,7 +324,7 @@ bench/quick: tools ## Like `throughput`, with fewer and shorter runs
 bench/compare: tools ## Compare real mail with the binary BEFORE=path
 	@deploy/tools.sh bench
 	$(BUILD_BENCH)
-	target/production/bench --only real --only campaign --alone --runs 2 --before "$(BEFORE)"
+	target/production/bench --only real --only newsletter --only campaign --alone --runs 2 --before "$(BEFORE)"
 
 bench/limits: tools ## Send against hidden limits, in 7 minutes. ARGS="--row closing --time 90s" shortens it
 	$(BUILD_BENCH)

@@ -6,6 +6,7 @@
 
 mod cell;
 mod distance;
+mod floor;
 mod hosts;
 mod limits;
 mod log;
@@ -56,7 +57,7 @@ struct Args {
     #[arg(long)]
     any_disk: bool,
 
-    /// Also run `real` and `campaign` with this other build of Postrider, in turns, and compare the two.
+    /// Also run `real`, `newsletter`, `campaign` and `idle` with this other build of Postrider, in turns, and compare the two.
     #[arg(long, value_name = "BINARY")]
     before: Option<PathBuf>,
 

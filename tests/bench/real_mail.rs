@@ -1,9 +1,10 @@
-//! Mail as users send it: 10 KB, signed with two keys, over TLS, to 200 domains at 50 sets of exchangers, with return
+//! Mail as users send it: 10 KB, signed, over TLS, to 200 domains at 50 sets of exchangers, with return
 //! paths and feedback.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use futures_util::future::try_join_all;
@@ -17,7 +18,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use crate::cell::{Cell, Layout};
+use crate::cell::{Cell, KEY, Layout};
 use crate::hosts::{Hosts, Received};
 use crate::run::{self, Figures, Load};
 use crate::scenarios::{Bench, providers};
@@ -26,6 +27,8 @@ use crate::sink::Sink;
 pub(crate) const SIZE: usize = 10 << 10;
 /// The domain in the From field.
 pub(crate) const SENDING_DOMAIN: &str = "load.example";
+/// A new worker looks up every job in Redis for this long.
+pub(crate) const START_UP: Duration = Duration::from_secs(5);
 const DOMAINS: usize = 200;
 const SETS: usize = 50;
 const SESSIONS: usize = 20;
@@ -85,8 +88,7 @@ impl Receivers {
                 cell
             }
         };
-        let add =
-            ["domain", "add", SENDING_DOMAIN, "--dkim-algorithms=rsa,ed25519", "--output=zone"];
+        let add = ["domain", "add", SENDING_DOMAIN, "--output=zone"];
         std::fs::write(&zone, cell.client(&add).await?).context("publish the DNS records")?;
         cell.client(&["domain", "verify", SENDING_DOMAIN]).await?;
         Ok(cell)
@@ -111,6 +113,25 @@ impl Receivers {
         let load = Load { messages, size: SIZE, to: &domains[0], flags: &["--class=bulk"] };
         let mut loader = run::postrider_load(cell, &load)?;
         loader.args(domains[1..].iter().map(|domain| format!("--to={domain}")));
+        run::through(&load, loader, &cell.pids(), &self.sink, &self.dir).await
+    }
+
+    /// Sends one newsletter to `recipients` with `postrider send`, and waits until it has arrived.
+    pub(crate) async fn by_csv(&self, recipients: usize, cell: &Cell) -> anyhow::Result<Figures> {
+        let (domains, file) = (domains(), self.dir.join("readers.csv"));
+        let line = |n: usize| format!("load{n}@{},Reader {n},{n}\n", domains[n % domains.len()]);
+        let lines: String = (0..recipients).map(line).collect();
+        std::fs::write(&file, format!("email,name,id\n{lines}")).context("write the recipients")?;
+        let text = cli::load::text(0, ByteSize(SIZE as u64));
+        let html = format!(
+            "<p>Dear {{{{name}}}},</p>{}<a href=\"https://shop.example/{{{{id}}}}\">Your offer</a>",
+            String::from_utf8_lossy(&text)
+        );
+        let mut loader = Command::new(crate::program()?);
+        loader.args(["send", "--server", &cell.url(), "--api-key", KEY, "--class=bulk"]);
+        loader.args(["--from", &format!("load@{SENDING_DOMAIN}"), "--subject", "For {{name}}"]);
+        loader.args(["--html", &html, "--recipients"]).arg(file);
+        let load = Load { messages: recipients, size: SIZE, to: "", flags: &[] };
         run::through(&load, loader, &cell.pids(), &self.sink, &self.dir).await
     }
 

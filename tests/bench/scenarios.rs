@@ -7,6 +7,7 @@ mod http;
 mod idle;
 mod ingest;
 mod log;
+mod newsletter;
 mod policies;
 mod real;
 mod scale;
@@ -34,6 +35,8 @@ use crate::report::{BEFORE, Table};
 pub(crate) enum Scenario {
     /// The headline: signed mail to 200 domains over TLS, submitted by SMTP, beside Postfix with OpenDKIM.
     Real,
+    /// The same mail as one newsletter, with values for each recipient.
+    Newsletter,
     /// The same mail as a burst by gRPC, with transactional messages in between.
     Campaign,
     /// One nats-server beside Postfix: messages end to end, and what one costs.
@@ -81,6 +84,7 @@ impl Scenario {
     pub(crate) async fn run(self, bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
         match self {
             Self::Real => real::run(bench, table).await,
+            Self::Newsletter => newsletter::run(bench, table).await,
             Self::Campaign => campaign::run(bench, table).await,
             Self::Single => throughput::run(bench, 1, table).await,
             Self::Submission => submission::run(bench, table).await,

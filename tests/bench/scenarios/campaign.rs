@@ -12,7 +12,7 @@ use tests::{Api, PATIENCE, eventually};
 use tokio::time::{Instant, sleep};
 
 use crate::cell::KEY;
-use crate::real_mail::{self, Processes, Receivers, SIZE};
+use crate::real_mail::{self, Processes, Receivers, SIZE, START_UP};
 use crate::report::{Row, Table};
 use crate::run::Figures;
 use crate::scenarios::{Bench, WARM_UP};
@@ -22,8 +22,6 @@ const MESSAGES: usize = 30_000;
 const PROBE_GAP: Duration = Duration::from_millis(50);
 /// The probes end with this part of the campaign. After that, a worker may be idle.
 const PROBED_PART: f64 = 0.8;
-/// A new worker looks up every job in Redis for this long.
-const START_UP: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
     let mut runs = BTreeMap::<_, Vec<Figures>>::new();

@@ -1,5 +1,7 @@
 //! One message at a time through a system that has nothing else to do: from the call to the sink.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -36,15 +38,24 @@ struct Run {
 
 /// Reports the medians of the runs, to exclude noise from the machine's host.
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
-    let mut runs = Vec::new();
+    let mut runs = BTreeMap::<_, Vec<Run>>::new();
     for _ in 0..bench.runs {
-        runs.push(through(bench).await?);
+        for (system, program) in bench.builds()? {
+            runs.entry(system).or_default().push(through(bench, &program).await?);
+        }
     }
+    for (system, runs) in runs {
+        table.add(row(system, &runs));
+    }
+    Ok(())
+}
+
+fn row(system: &'static str, runs: &[Run]) -> Row {
     let middle = |of: &dyn Fn(&Run) -> f64| median(runs.iter().map(of).collect());
     let at = |part: f64, of: fn(&Run) -> &Vec<f64>| {
         middle(&|run| quantile(&mut of(run).clone(), part)).unwrap_or_default()
     };
-    let mut row = Row::new("idle, one message", "postrider", bench.runs);
+    let mut row = Row::new("idle, one message", system, runs.len());
     row.p99_ms = Some(at(0.99, |run| &run.arrived));
     row.rss_mb = middle(&|run| run.memory_mb);
     row.more = vec![
@@ -54,19 +65,17 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
         ("accepted_p99_ms", at(0.99, |run| &run.accepted)),
         ("sync_p50_ms", at(0.5, |run| &run.synced)),
         ("sync_p99_ms", at(0.99, |run| &run.synced)),
-        ("idle_cores", middle(&|run| run.idle_cores).unwrap_or_default()),
+        ("idle_percent_of_core", 100.0 * middle(&|run| run.idle_cores).unwrap_or_default()),
     ];
-    table.add(row);
-    Ok(())
+    row
 }
 
-async fn through(bench: &Bench) -> anyhow::Result<Run> {
+async fn through(bench: &Bench, program: &Path) -> anyhow::Result<Run> {
     let dir = bench.fresh()?;
     let sink = Sink::start(&dir).await?;
     let layout =
         Layout { nodes: 1, providers: providers(1), sink: Some(sink.port), configure: |_| {} };
-    let mut cell = Cell::start(&dir, layout).await?;
-    cell.start_worker("worker", &[])?;
+    let mut cell = Cell::start_as(program, "all", &dir, layout).await?;
     cell.warm_up(&sink, &dir, WARM_UP).await?;
     let api = Api::anonymous(&cell.url())?.with_key(KEY)?;
     let mut file = tempfile::tempfile_in(&dir).context("make a file")?;
@@ -117,7 +126,7 @@ async fn one(api: &Api, sink: &Sink, number: usize) -> anyhow::Result<(Duration,
 
 /// The CPU use of all processes while idle, in cores.
 async fn idle_cores(cell: &Cell) -> anyhow::Result<f64> {
-    let span = Duration::from_secs(5);
+    let span = Duration::from_secs(20);
     sleep(Duration::from_secs(2)).await;
     let before = meter::cpu(&cell.pids())?;
     sleep(span).await;

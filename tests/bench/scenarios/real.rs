@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::postfix;
 use crate::real_mail::{Processes, Receivers};
 use crate::report::{Row, TO_POSTFIX, Table};
 use crate::run::Figures;
 use crate::scenarios::Bench;
+use crate::{floor, postfix};
 
 const LAYOUTS: [(&str, Processes); 2] =
     [("real mail", Processes::Separate), ("real mail, one process", Processes::One)];
@@ -52,6 +52,7 @@ async fn through_postrider(
     let flushes = disk_flushes();
     let mut figures = receivers.by_smtp(messages, cell.smtp, &system).await?;
     figures.more = vec![("disk_flushes", (disk_flushes() - flushes) / messages as f64)];
+    floor::add_to(&mut figures)?;
     cell.print_cpu()?;
     cell.check()?;
     cell.stop().await?;

@@ -1,0 +1,40 @@
+//! Real mail as one newsletter with values for each recipient, from a CSV file.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use tokio::time::sleep;
+
+use crate::floor;
+use crate::real_mail::{Processes, Receivers, START_UP};
+use crate::report::{Row, Table};
+use crate::run::Figures;
+use crate::scenarios::{Bench, WARM_UP};
+
+const RECIPIENTS: usize = 20_000;
+
+pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
+    let mut runs = BTreeMap::<_, Vec<Figures>>::new();
+    for _ in 0..bench.runs {
+        for (system, program) in bench.builds()? {
+            runs.entry(system).or_default().push(through(bench, &program).await?);
+        }
+    }
+    for (system, runs) in runs {
+        table.add(Row::of("newsletter", system, &runs));
+    }
+    Ok(())
+}
+
+async fn through(bench: &Bench, program: &Path) -> anyhow::Result<Figures> {
+    let receivers = Receivers::start(bench).await?;
+    let mut cell = receivers.start_cell(program, Processes::One).await?;
+    tokio::join!(receivers.by_csv(WARM_UP / bench.part, &cell), sleep(START_UP)).0?;
+    let mut figures = receivers.by_csv(RECIPIENTS / bench.part, &cell).await?;
+    floor::add_to(&mut figures)?;
+    cell.print_cpu()?;
+    cell.check()?;
+    cell.stop().await?;
+    receivers.stop().await?;
+    Ok(figures)
+}
