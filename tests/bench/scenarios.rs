@@ -19,9 +19,10 @@ mod throughput;
 mod tracking;
 mod webhooks;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::ValueEnum;
@@ -134,6 +135,20 @@ impl Bench {
     pub(crate) fn builds(&self) -> anyhow::Result<Vec<(&'static str, PathBuf)>> {
         let before = self.before.clone().map(|program| (BEFORE, program));
         Ok(before.into_iter().chain([("postrider", crate::program()?)]).collect())
+    }
+
+    /// Runs `measure` with each build in turns, and returns the results of each build.
+    pub(crate) async fn in_turns<T>(
+        &self,
+        measure: impl AsyncFn(&Self, &Path) -> anyhow::Result<T>,
+    ) -> anyhow::Result<BTreeMap<&'static str, Vec<T>>> {
+        let mut results = BTreeMap::<_, Vec<T>>::new();
+        for _ in 0..self.runs {
+            for (system, program) in self.builds()? {
+                results.entry(system).or_default().push(measure(self, &program).await?);
+            }
+        }
+        Ok(results)
     }
 
     /// An empty directory for one run.

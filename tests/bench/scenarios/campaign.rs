@@ -1,7 +1,6 @@
 //! A burst of real mail by gRPC, faster than it can be signed. Measures how long it takes until its last message, how
 //! long transactional mail takes meanwhile, and what a message leaves behind.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -24,13 +23,7 @@ const PROBE_GAP: Duration = Duration::from_millis(50);
 const PROBED_PART: f64 = 0.8;
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
-    let mut runs = BTreeMap::<_, Vec<Figures>>::new();
-    for _ in 0..bench.runs {
-        for (system, program) in bench.builds()? {
-            runs.entry(system).or_default().push(through(bench, &program).await?);
-        }
-    }
-    for (system, runs) in runs {
+    for (system, runs) in bench.in_turns(through).await? {
         table.add(Row::of("campaign", system, &runs));
     }
     Ok(())

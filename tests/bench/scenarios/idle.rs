@@ -1,6 +1,5 @@
 //! One message at a time through a system that has nothing else to do: from the call to the sink.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -38,13 +37,7 @@ struct Run {
 
 /// Reports the medians of the runs, to exclude noise from the machine's host.
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
-    let mut runs = BTreeMap::<_, Vec<Run>>::new();
-    for _ in 0..bench.runs {
-        for (system, program) in bench.builds()? {
-            runs.entry(system).or_default().push(through(bench, &program).await?);
-        }
-    }
-    for (system, runs) in runs {
+    for (system, runs) in bench.in_turns(through).await? {
         table.add(row(system, &runs));
     }
     Ok(())

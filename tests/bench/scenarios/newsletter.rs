@@ -1,6 +1,5 @@
 //! Real mail as one newsletter with values for each recipient, from a CSV file.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use tokio::time::sleep;
@@ -14,13 +13,7 @@ use crate::scenarios::{Bench, WARM_UP};
 const RECIPIENTS: usize = 20_000;
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
-    let mut runs = BTreeMap::<_, Vec<Figures>>::new();
-    for _ in 0..bench.runs {
-        for (system, program) in bench.builds()? {
-            runs.entry(system).or_default().push(through(bench, &program).await?);
-        }
-    }
-    for (system, runs) in runs {
+    for (system, runs) in bench.in_turns(through).await? {
         table.add(Row::of("newsletter", system, &runs));
     }
     Ok(())
