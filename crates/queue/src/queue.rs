@@ -226,7 +226,7 @@ impl Queue {
         leases: &JobLeases,
     ) -> Puller {
         let (publisher, leases) = (self.publisher(), leases.clone());
-        Puller::new(publisher, lane, class, stage, leases, &self.settings)
+        Puller::new(publisher, lane, class, stage, leases, self.connections(), &self.settings)
     }
 
     /// A recorder of events, and the task that publishes them. `encode` builds each batch.

@@ -57,7 +57,6 @@ impl Background {
         let (leases, keep_leases) = queue.job_leases();
         let members = Arc::new(queue.members());
         tasks.spawn_vital("record events", until(Shutdown::default(), record_events));
-        tasks.spawn_vital("keep time", until(end.clone(), queue.keep_time()));
         tasks.spawn_vital("keep job leases", until(end.clone(), keep_leases));
         let (membership, leave) = (Arc::clone(&members), shutdown.clone());
         tasks.spawn_vital("keep membership", async move { until(leave, membership.keep()).await });

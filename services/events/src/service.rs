@@ -57,7 +57,6 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
             .await?;
         log::start(message_log, feed, forgotten, tally, &deps, &tasks);
     }
-    tasks.keep("keep time", deps.queue.keep_time());
     let queue = deps.queue;
     let readiness = move || {
         Readiness::ready_if(queue.is_connected(), "no nats-server is connected, so webhooks wait")

@@ -118,7 +118,6 @@ impl Feedback {
         let Self { config, deps, listener, web, pages } = self;
         let tasks = Tasks::new(shutdown.child());
         let background = Tasks::new(tasks.shutdown().clone());
-        tasks.keep("keep time", deps.queue.keep_time());
         // Load the sending domains first, or mail to their addresses would be refused permanently.
         let tenants = Arc::new(Tenants::new(deps.records.follow().await));
         let blocklists = deps.records.follow().await;

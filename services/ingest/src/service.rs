@@ -141,7 +141,6 @@ impl Ingest {
         let Access { keys, memory, .. } = access;
         tasks
             .keep("queue own mail", own_mail::run(letters, deps.own_sender.clone(), agent.clone()));
-        tasks.keep("keep time", deps.queue.keep_time());
         let public = match public {
             Some(public) => Some(public.start(routes.clone(), &deps, &tasks).await?),
             None => None,

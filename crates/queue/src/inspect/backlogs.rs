@@ -8,12 +8,13 @@ use async_nats::jetstream::{self, stream::State};
 use futures_util::future::join_all;
 use model::Class;
 use parking_lot::RwLock;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::jobs::publish::jobs_per_message::JobsPerMessage;
 use crate::{Lane, Publisher, QueueError, Stage};
 
-/// How often each stream is polled.
+/// How often each stream is polled, while it has jobs or somebody asks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of one stream of ready jobs.
@@ -31,6 +32,8 @@ pub struct Backlog {
 #[derive(Debug, Clone, Default)]
 pub struct Backlogs {
     samples: Arc<RwLock<HashMap<String, Sample>>>,
+    /// Changes with each question.
+    asked: watch::Sender<()>,
 }
 
 /// The result of the latest poll of a stream.
@@ -54,6 +57,7 @@ impl Backlogs {
 
     /// The latest backlog of `lane`. `None` before the first successful poll.
     pub fn of(&self, lane: &Lane, class: Class) -> Option<Backlog> {
+        self.asked.send_replace(());
         let samples = self.samples.read();
         let sample = samples.get(&lane.stream(class, Stage::Ready))?;
         Some(sample.backlog)
@@ -70,10 +74,17 @@ impl Backlogs {
         };
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut asked = self.asked.subscribe();
         loop {
             ticks.tick().await;
             match stream_state(&publisher.jetstream, stream).await {
-                Ok(state) => self.set(stream, &state, jobs_per_message),
+                Ok(state) => {
+                    self.set(stream, &state, jobs_per_message);
+                    if state.messages == 0 {
+                        // `self` has the sender, so this cannot fail.
+                        let _ = asked.changed().await;
+                    }
+                }
                 Err(error) => tracing::debug!(stream, %error, "backlog not known"),
             }
         }

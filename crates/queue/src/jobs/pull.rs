@@ -19,8 +19,8 @@ use async_nats::{Client, StatusCode, Subscriber, jetstream};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use model::{Class, JobId, Timestamp};
-use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use self::acks::{Delivery, PulledStream};
 use self::consumer::WORKERS;
@@ -43,9 +43,8 @@ const BATCH_BYTES: usize = 8 << 20;
 const MESSAGE_OVERHEAD: usize = 4 << 10;
 /// How long to wait for messages in transit. Later ones are redelivered after `ack_wait`.
 const TRANSIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a pull checks for a reconnect. After one, it waits one more interval, because the
-/// request may have been sent over the new connection.
-const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a pull still waits after a reconnect, because its request may have been sent over the new connection.
+const RECONNECT_GRACE: Duration = Duration::from_millis(100);
 /// The status text with which nats-server ends a pull if the consumer is deleted.
 const CONSUMER_DELETED: &str = "Consumer Deleted";
 /// The header with the number of requested messages that were not delivered (ADR-13 of NATS).
@@ -114,6 +113,8 @@ pub struct Puller {
     class: Class,
     stage: Stage,
     leases: JobLeases,
+    /// Changes with each new connection.
+    reconnects: watch::Receiver<Timestamp>,
     /// The consumer sequence of the last delivery. It counts the deliveries to all workers.
     last_delivery: AtomicU64,
     /// Sizes the pulls. Starts at the maximum, so that the first pulls do not overfill the window.
@@ -128,6 +129,7 @@ impl Puller {
         class: Class,
         stage: Stage,
         leases: JobLeases,
+        reconnects: watch::Receiver<Timestamp>,
         settings: &Settings,
     ) -> Self {
         let (stream, jobs) = (lane.stream(class, stage), lane.jobs(class, stage));
@@ -140,6 +142,7 @@ impl Puller {
             class,
             stage,
             leases,
+            reconnects,
             last_delivery: AtomicU64::default(),
             jobs_per_message: JobsPerMessage::of(ready_batch::MAX_JOBS),
         }
@@ -190,10 +193,9 @@ impl Puller {
         let largest = client.server_info().max_payload + MESSAGE_OVERHEAD;
         let bytes = bytes.clamp(largest, BATCH_BYTES.max(largest));
         let batch = PullRequest::send(&client, self.stream(), limit, bytes).await?;
-        let is_cut_off = move || self.leases.is_cut_off(connection);
         let jobs = stream::unfold(Some(batch), move |batch| async move {
             let mut batch = batch?;
-            match batch.next(is_cut_off).await {
+            match batch.next(self.cut_off(connection)).await {
                 Ok(Some(message)) => Some((Ok(message), Some(batch))),
                 Ok(None) => None,
                 Err(error) => {
@@ -209,6 +211,17 @@ impl Puller {
         Ok(jobs.filter_map(move |message| async move {
             message.and_then(|message| self.lease(message, connection, began)).transpose()
         }))
+    }
+
+    /// Resolves when a pull over `connection` can bring no more jobs.
+    async fn cut_off(&self, connection: Connection) {
+        let mut reconnects = self.reconnects.clone();
+        reconnects.mark_unchanged();
+        while !self.leases.is_cut_off(connection) && reconnects.changed().await.is_ok() {
+            // The client announces a connection before it counts as connected.
+            sleep(RECONNECT_GRACE).await;
+        }
+        sleep(RECONNECT_GRACE).await;
     }
 
     /// Records a consumer sequence. If it did not increase, the consumer was reset (ADR 10).
@@ -316,10 +329,6 @@ struct PullRequest {
     received: usize,
     /// When to stop waiting for messages.
     deadline: Instant,
-    /// When to check for a reconnect.
-    check_at: Instant,
-    /// Whether the last check found the pull cut off, and no message has arrived since.
-    was_cut_off: bool,
     /// Whether the pull ended because the consumer was deleted.
     consumer_is_gone: bool,
 }
@@ -342,8 +351,6 @@ impl PullRequest {
             expected: limit,
             received: 0,
             deadline: Instant::now() + PULL_EXPIRY + TRANSIT_TIMEOUT,
-            check_at: Instant::now() + CONNECTION_CHECK_INTERVAL,
-            was_cut_off: false,
             consumer_is_gone: false,
         };
         let sent = client.publish_with_reply(subject, inbox, request.into()).await;
@@ -351,22 +358,19 @@ impl PullRequest {
         Ok(batch)
     }
 
-    /// The next message. `None` after the last one, after the deadline, or if the pull is cut off.
+    /// The next message. `None` after the last one, after the deadline, or when `cut_off` resolves.
     async fn next(
         &mut self,
-        is_cut_off: impl Fn() -> bool,
+        cut_off: impl Future<Output = ()>,
     ) -> Result<Option<async_nats::Message>, QueueError> {
+        let mut cut_off = std::pin::pin!(cut_off);
         while self.received < self.expected {
-            let until = self.deadline.min(self.check_at);
-            let Ok(message) = tokio::time::timeout_at(until, self.messages.next()).await else {
-                let was_cut_off = std::mem::replace(&mut self.was_cut_off, is_cut_off());
-                if until == self.deadline || was_cut_off {
-                    return Ok(None);
-                }
-                self.check_at = Instant::now() + CONNECTION_CHECK_INTERVAL;
-                continue;
+            let message = tokio::select! {
+                biased;
+                message = self.messages.next() => message,
+                () = sleep_until(self.deadline) => return Ok(None),
+                () = &mut cut_off => return Ok(None),
             };
-            self.was_cut_off = false;
             let Some(message) = message else {
                 return Err(QueueError::from_request("the connection was closed"));
             };

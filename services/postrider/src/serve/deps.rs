@@ -30,8 +30,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long ingest waits for an unreachable Redis, which may still be starting.
 const REDIS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Connects to the queue, checks its durability and sets it up. Spawns a task that compares
-/// settings with other processes.
+/// Connects to the queue, checks its durability and sets it up. Spawns the tasks that keep the
+/// time, and compare settings with other processes.
 pub(crate) async fn queue(
     config: &Config,
     tasks: &Tasks,
@@ -59,6 +59,7 @@ pub(crate) async fn queue(
     let mut shared = config.shared();
     shared.insert("nats.lanes".to_owned(), lanes.to_string());
     let process = format!("{} (pid {})", host_name(), std::process::id());
+    tasks.keep("keep time", queue.keep_time());
     tasks.keep("compare settings", queue.peers().compare(process, shared));
     Ok(queue)
 }
