@@ -55,6 +55,8 @@ pub(crate) struct Inner {
     gates: Mutex<HashMap<Scope, Arc<Gate>>>,
     /// The gates for the next round of sharing.
     pub(crate) active: Mutex<Vec<Arc<Gate>>>,
+    /// Notified when one is added.
+    pub(crate) activated: tokio::sync::Notify,
     /// The scopes whose state this worker has changed since the last backup.
     pub(crate) changed: Mutex<HashSet<Scope>>,
     pub(crate) backup: OnceLock<Backup>,
@@ -102,6 +104,7 @@ impl Throttle {
             slots: AtomicU64::new(0),
             gates: Mutex::default(),
             active: Mutex::default(),
+            activated: tokio::sync::Notify::new(),
             changed: Mutex::default(),
             backup: OnceLock::new(),
             settings,

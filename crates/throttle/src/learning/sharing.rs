@@ -109,12 +109,14 @@ impl Inner {
     pub(crate) fn mark_active(&self, gate: &Arc<Gate>) {
         if gate.activate() {
             self.active.lock().push(Arc::clone(gate));
+            self.activated.notify_one();
         }
     }
 
     /// Shares the states of the scopes in use, forever.
     pub(crate) async fn keep_sharing(&self) {
         loop {
+            self.activated.notified().await;
             tokio::time::sleep(INTERVAL).await;
             let active = std::mem::take(&mut *self.active.lock());
             let share = |gate: Arc<Gate>| async move {
