@@ -9,7 +9,7 @@ use access::refusal::Refusal;
 use api::v1::SubmittedRecipient;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use model::{Event, EventKind, Job, Sabotage, Timestamp};
+use model::{Address, Event, EventKind, Job, Sabotage, Timestamp};
 use queue::{Batching, QueueError, Stage};
 use telemetry::{OpenSpan, SpanKind};
 
@@ -21,7 +21,7 @@ use super::screening::Screened;
 use super::{Acceptor, EarlierCall, MAX_IN_FLIGHT};
 
 /// In a traced message, only the jobs of this many recipients are traced.
-const TRACED_RECIPIENTS: usize = 10;
+const TRACED_RECIPIENTS: u32 = 10;
 
 impl Acceptor {
     /// Stores the content and a job for each recipient that needs one. Fails if every job fails.
@@ -43,19 +43,26 @@ impl Acceptor {
         content: &StoredContent,
         earlier: EarlierCall,
     ) -> Result<Vec<SubmittedRecipient>, Refusal> {
-        let copies = self.copy_memory.for_message();
+        let copies = &self.copy_memory.for_message();
         let storing = self.traces.part("store", SpanKind::Producer);
         storing.iter().for_each(|span| span.set("messaging.system", "nats"));
-        // Each job is built when it is published, to save memory.
-        let jobs = screened.to_queue().into_iter().map(|one| draft.job(&one, content));
-        let published: Vec<Published> = stream::iter(traced(numbered(jobs), storing.as_ref()))
-            .map(|job| async {
-                let stored = self.publish_job(&job, earlier, &copies).await;
-                Published { recipient: job.recipient, job: job.id, suppressed: None, stored }
-            })
-            .buffered(MAX_IN_FLIGHT)
-            .collect()
-            .await;
+        let traceparent = &storing.as_ref().map(OpenSpan::traceparent).unwrap_or_default();
+        let publish = move |(position, recipient): (u32, Address)| async move {
+            // Each job is built when it is published, to save memory.
+            let mut job = numbered(draft.job(&recipient, content), position);
+            if position < TRACED_RECIPIENTS && !traceparent.is_empty() {
+                job.traceparent = traceparent.clone();
+            }
+            let stored = self.publish_job(&job, earlier, copies).await;
+            (position, Published { recipient, job: job.id, suppressed: None, stored })
+        };
+        // Jobs for one domain share a NATS message if they are published together (ADR 18).
+        let mut recipients: Vec<(u32, Address)> = (0..).zip(screened.to_queue()).collect();
+        recipients.sort_by(|(_, a), (_, b)| a.domain().as_str().cmp(b.domain().as_str()));
+        let publishing = stream::iter(recipients).map(publish);
+        let mut published: Vec<_> = publishing.buffered(MAX_IN_FLIGHT).collect().await;
+        published.sort_unstable_by_key(|(position, _)| *position);
+        let published = published.into_iter().map(|(_, one)| one).collect();
         answers(screened.with_jobs(published), &draft.tenant)
     }
 
@@ -139,18 +146,4 @@ impl Acceptor {
         let payload = api::encode_job(job).into();
         tokio::spawn(async move { publisher.ready(&lane, class, &to, id, payload).await });
     }
-}
-
-/// Adds the message's trace context, if any, to the first [`TRACED_RECIPIENTS`] jobs.
-fn traced(
-    jobs: impl Iterator<Item = Job>,
-    storing: Option<&OpenSpan>,
-) -> impl Iterator<Item = Job> {
-    let traceparent = storing.map(OpenSpan::traceparent).unwrap_or_default();
-    jobs.enumerate().map(move |(index, job)| match index {
-        0..TRACED_RECIPIENTS if !traceparent.is_empty() => {
-            Job { traceparent: traceparent.clone(), ..job }
-        }
-        _ => job,
-    })
 }

@@ -34,14 +34,12 @@ impl Acceptor {
     }
 }
 
-/// Gives each job its position among those that share a body.
-pub(super) fn numbered(jobs: impl Iterator<Item = Job>) -> impl Iterator<Item = Job> {
-    jobs.zip(0..).map(|(mut job, position)| {
-        if let Body::Shared(body) = &mut job.body {
-            body.position = position;
-        }
-        job
-    })
+/// Gives `job` its position among those that share a body.
+pub(super) fn numbered(mut job: Job, position: u32) -> Job {
+    if let Body::Shared(body) = &mut job.body {
+        body.position = position;
+    }
+    job
 }
 
 fn not_stored(draft: &Draft, error: PutError) -> Refusal {
