@@ -16,7 +16,7 @@ use crate::job::ActiveJob;
 use crate::job::poison::{GuardDecision, GuardedAttempt};
 use crate::job::send_locks::SendLock;
 use crate::judge::{AttemptResult, Disposition, Judge};
-use crate::message::bodies::BodyError;
+use crate::message::bodies::{BodyError, is_large};
 use crate::message::return_path::ReportFields;
 use crate::message::signatures::{CoveringDomain, Signature};
 use crate::site::Site;
@@ -328,12 +328,15 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
         let body = body.filter(|body| !job.has_own_copy() || matches_checksum(job, body));
         Ok(sender.copier.copy(job, body.ok_or(BodyError::Corrupt)?))
     };
+    let (bodies, size) = (&sender.bodies, job.body_size);
     // A body that differs for each recipient has copies, and each large one counts against the memory limit.
-    let copy = match job.has_own_copy() {
-        true => format!("{name}/{}", job.id),
-        false => name.clone(),
+    let stored = match (job.has_own_copy(), is_large(size)) {
+        (true, false) => Box::pin(read).await,
+        (true, true) => {
+            Box::pin(bodies.get(&job.tenant, &format!("{name}/{}", job.id), size, read)).await
+        }
+        (false, _) => Box::pin(bodies.get(&job.tenant, name, size, read)).await,
     };
-    let stored = Box::pin(sender.bodies.get(&job.tenant, &copy, job.body_size, read)).await;
     let detail = match stored {
         Ok(body) if job.has_own_copy() || matches_checksum(job, &body) => return Ok(body),
         Ok(_) => format!("body {name} does not match its checksum"),
