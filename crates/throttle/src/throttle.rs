@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use model::{Path, Provider, Sabotage};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::gate::Gate;
@@ -55,8 +55,8 @@ pub(crate) struct Inner {
     gates: Mutex<HashMap<Scope, Arc<Gate>>>,
     /// The gates for the next round of sharing.
     pub(crate) active: Mutex<Vec<Arc<Gate>>>,
-    /// Notified when one is added.
-    pub(crate) activated: tokio::sync::Notify,
+    /// Notified when a gate is added to `active`.
+    pub(crate) activated: Notify,
     /// The scopes whose state this worker has changed since the last backup.
     pub(crate) changed: Mutex<HashSet<Scope>>,
     pub(crate) backup: OnceLock<Backup>,
@@ -104,7 +104,7 @@ impl Throttle {
             slots: AtomicU64::new(0),
             gates: Mutex::default(),
             active: Mutex::default(),
-            activated: tokio::sync::Notify::new(),
+            activated: Notify::new(),
             changed: Mutex::default(),
             backup: OnceLock::new(),
             settings,

@@ -6,7 +6,7 @@ use tests::Setup;
 use crate::PROGRAM;
 
 /// A service, and one of its tasks. Each of the sets of tasks that a process has is here.
-const TASKS: [(&str, &str); 10] = [
+const TASKS: [(&str, &str); 11] = [
     ("ingest", "directory"),
     ("ingest", "guard"),
     ("ingest", "smtp listener"),
@@ -17,6 +17,7 @@ const TASKS: [(&str, &str); 10] = [
     ("events-service", "write the message log"),
     ("events-service", "queue webhooks"),
     ("all", "compare settings"),
+    ("all", "keep time"),
 ];
 
 #[tokio::test]

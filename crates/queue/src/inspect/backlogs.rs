@@ -32,7 +32,7 @@ pub struct Backlog {
 #[derive(Debug, Clone, Default)]
 pub struct Backlogs {
     samples: Arc<RwLock<HashMap<String, Sample>>>,
-    /// Changes with each question.
+    /// Wakes the polls of empty streams.
     asked: watch::Sender<()>,
 }
 
@@ -56,6 +56,8 @@ impl Backlogs {
     }
 
     /// The latest backlog of `lane`. `None` before the first successful poll.
+    ///
+    /// An empty stream is polled again only after this call. So the first answer after a quiet time is old.
     pub fn of(&self, lane: &Lane, class: Class) -> Option<Backlog> {
         self.asked.send_replace(());
         let samples = self.samples.read();

@@ -43,8 +43,11 @@ const BATCH_BYTES: usize = 8 << 20;
 const MESSAGE_OVERHEAD: usize = 4 << 10;
 /// How long to wait for messages in transit. Later ones are redelivered after `ack_wait`.
 const TRANSIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a pull still waits after a reconnect, because its request may have been sent over the new connection.
+/// How long a pull still waits after it has seen a reconnect, because its request may have been sent over the new
+/// connection.
 const RECONNECT_GRACE: Duration = Duration::from_millis(100);
+/// The time from the signal of a new connection until the client's state shows it.
+const STATE_DELAY: Duration = Duration::from_millis(100);
 /// The status text with which nats-server ends a pull if the consumer is deleted.
 const CONSUMER_DELETED: &str = "Consumer Deleted";
 /// The header with the number of requested messages that were not delivered (ADR-13 of NATS).
@@ -218,8 +221,7 @@ impl Puller {
         let mut reconnects = self.reconnects.clone();
         reconnects.mark_unchanged();
         while !self.leases.is_cut_off(connection) && reconnects.changed().await.is_ok() {
-            // The client announces a connection before it counts as connected.
-            sleep(RECONNECT_GRACE).await;
+            sleep(STATE_DELAY).await;
         }
         sleep(RECONNECT_GRACE).await;
     }

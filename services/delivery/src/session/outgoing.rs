@@ -328,14 +328,14 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
         let body = body.filter(|body| !job.has_own_copy() || matches_checksum(job, body));
         Ok(sender.copier.copy(job, body.ok_or(BodyError::Corrupt)?))
     };
-    let (bodies, size) = (&sender.bodies, job.body_size);
-    // A body that differs for each recipient has copies, and each large one counts against the memory limit.
-    let stored = match (job.has_own_copy(), is_large(size)) {
-        (true, false) => Box::pin(read).await,
-        (true, true) => {
-            Box::pin(bodies.get(&job.tenant, &format!("{name}/{}", job.id), size, read)).await
-        }
-        (false, _) => Box::pin(bodies.get(&job.tenant, name, size, read)).await,
+    // No other session can use a recipient's own copy. It needs a name only to count against the memory limit.
+    let copy = match job.has_own_copy() {
+        true => is_large(job.body_size).then(|| format!("{name}/{}", job.id)),
+        false => Some(name.clone()),
+    };
+    let stored = match copy {
+        Some(copy) => Box::pin(sender.bodies.get(&job.tenant, &copy, job.body_size, read)).await,
+        None => Box::pin(read).await,
     };
     let detail = match stored {
         Ok(body) if job.has_own_copy() || matches_checksum(job, &body) => return Ok(body),

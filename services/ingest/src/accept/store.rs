@@ -47,19 +47,16 @@ impl Acceptor {
         let storing = self.traces.part("store", SpanKind::Producer);
         storing.iter().for_each(|span| span.set("messaging.system", "nats"));
         let traceparent = &storing.as_ref().map(OpenSpan::traceparent).unwrap_or_default();
-        let publish = move |(position, recipient): (u32, Address)| async move {
+        let publish_to = move |(position, recipient): (u32, Address)| async move {
             // Each job is built when it is published, to save memory.
             let mut job = numbered(draft.job(&recipient, content), position);
-            if position < TRACED_RECIPIENTS && !traceparent.is_empty() {
+            if position < TRACED_RECIPIENTS {
                 job.traceparent = traceparent.clone();
             }
             let stored = self.publish_job(&job, earlier, copies).await;
             (position, Published { recipient, job: job.id, suppressed: None, stored })
         };
-        // Jobs for one domain share a NATS message if they are published together (ADR 18).
-        let mut recipients: Vec<(u32, Address)> = (0..).zip(screened.to_queue()).collect();
-        recipients.sort_by(|(_, a), (_, b)| a.domain().as_str().cmp(b.domain().as_str()));
-        let publishing = stream::iter(recipients).map(publish);
+        let publishing = stream::iter(by_domain(screened.to_queue())).map(publish_to);
         let mut published: Vec<_> = publishing.buffered(MAX_IN_FLIGHT).collect().await;
         published.sort_unstable_by_key(|(position, _)| *position);
         let published = published.into_iter().map(|(_, one)| one).collect();
@@ -146,4 +143,12 @@ impl Acceptor {
         let payload = api::encode_job(job).into();
         tokio::spawn(async move { publisher.ready(&lane, class, &to, id, payload).await });
     }
+}
+
+/// The `recipients` with their positions, sorted by domain. Jobs for one domain share a NATS message if they are
+/// published together (ADR 18).
+fn by_domain(recipients: Vec<Address>) -> Vec<(u32, Address)> {
+    let mut sorted: Vec<(u32, Address)> = (0..).zip(recipients).collect();
+    sorted.sort_by(|(_, a), (_, b)| a.domain().as_str().cmp(b.domain().as_str()));
+    sorted
 }
