@@ -16,7 +16,6 @@ pub(crate) mod records_have_one_mechanism;
 mod removed_records_leave_nothing;
 mod scheduled_jobs_are_batched;
 mod shared_bodies_leave_the_store;
-mod the_jobs_of_a_call_share_messages;
 mod the_limits_fit_the_storage;
 mod the_queue_sets_itself_up;
 mod unread_events_are_released_at_shutdown;

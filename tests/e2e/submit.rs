@@ -14,3 +14,4 @@ mod idempotent_calls_are_batched;
 mod mail_can_be_scheduled_and_cancelled;
 mod no_client_exhausts_memory;
 mod the_api_describes_itself;
+mod the_jobs_of_a_call_share_messages;
