@@ -76,4 +76,6 @@ pub use stores::retention::Retention;
 pub use stores::streams::TLS_POLICIES_AGE;
 pub use stores::suppressions::{StoredShard, SuppressionStore, SuppressionUpdate};
 pub use stores::usage::{ReaderLag, StreamUsage, Usage};
-pub use stores::webhooks::{Outbox, OutboxSize, OutboxSizes, Outboxes, WaitingRequest};
+pub use stores::webhooks::{
+    Outbox, OutboxEntry, OutboxSize, OutboxSizes, Outboxes, WaitingRequest,
+};

@@ -2,8 +2,8 @@
 //! for all (ADR 54).
 //!
 //! The stream has no consumer. The process that owns a webhook reads its subjects, and deletes each request that has
-//! succeeded. So a dead endpoint costs nothing but storage. A subject names the size of its requests, so that
-//! nats-server's counts tell how much each outbox holds.
+//! succeeded. So a dead endpoint costs nothing but storage. A subject names the size of its messages and the
+//! number of requests in each, so that nats-server's counts tell how much each outbox holds.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -74,16 +74,19 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// `hook.<tenant>.<webhook>.request.<bytes, rounded up>`, or `….attempts`.
+    /// `hook.<tenant>.<webhook>.request.<bytes, rounded up>[x<requests in a bundle>]`, or `….attempts`.
     fn subject(&self, rest: &str) -> String {
         format!("hook.{}.{}.{rest}", self.tenant, self.webhook)
     }
 
     /// The outbox and the size that a request's subject names.
-    fn of(subject: &str) -> Option<(Self, u64)> {
+    fn of(subject: &str) -> Option<(Self, OutboxSize)> {
         let mut tokens = subject.split('.').skip(1);
         let (tenant, webhook) = (tokens.next()?.parse().ok()?, tokens.next()?.parse().ok()?);
-        Some((Self { tenant, webhook }, tokens.nth(1)?.parse().ok()?))
+        let size = tokens.nth(1)?;
+        let (bytes, requests) = size.split_once('x').unwrap_or((size, "1"));
+        let size = OutboxSize { requests: requests.parse().ok()?, bytes: bytes.parse().ok()? };
+        Some((Self { tenant, webhook }, size))
     }
 }
 
@@ -120,7 +123,16 @@ pub struct OutboxSizes {
     pub outboxes: HashMap<Outbox, OutboxSize>,
 }
 
-/// A request in an outbox.
+/// A request to be stored, or a bundle of several that are removed together (ADR 87).
+#[derive(Debug, Clone)]
+pub struct OutboxEntry {
+    /// What is stored.
+    pub payload: Bytes,
+    /// The number of HTTP requests that it stands for.
+    pub requests: usize,
+}
+
+/// A request or a bundle in an outbox.
 #[derive(Debug, Clone)]
 pub struct WaitingRequest {
     /// Its stream sequence.
@@ -141,14 +153,16 @@ impl Outboxes {
     }
 
     /// Stores requests, and announces them. After an error, any of them may be stored.
-    pub async fn add(&self, outbox: &Outbox, requests: &[Bytes]) -> Result<(), QueueError> {
-        let entry = |payload: &Bytes| Entry {
-            subject: outbox
-                .subject(&format!("request.{}", OutboxSize::counted_bytes(payload.len()))),
-            headers: HeaderMap::new(),
-            payload: payload.clone(),
+    pub async fn add(&self, outbox: &Outbox, new: &[OutboxEntry]) -> Result<(), QueueError> {
+        let entry = |new: &OutboxEntry| {
+            let bytes = OutboxSize::counted_bytes(new.payload.len());
+            let subject = match new.requests {
+                1 => outbox.subject(&format!("request.{bytes}")),
+                requests => outbox.subject(&format!("request.{bytes}x{requests}")),
+            };
+            Entry { subject, headers: HeaderMap::new(), payload: new.payload.clone() }
         };
-        let entries: Vec<Entry> = requests.iter().map(entry).collect();
+        let entries: Vec<Entry> = new.iter().map(entry).collect();
         for batch in entries.chunks(commit::BATCH_LIMITS.items) {
             // nats-server limits the atomic batches in progress, and does not say why one has failed.
             if batch.len() < MIN_BATCH || commit::store_all(&self.jetstream, batch).await.is_err() {
@@ -257,10 +271,10 @@ impl Outboxes {
         while let Some((subject, count)) =
             subjects.try_next().await.map_err(QueueError::from_request)?
         {
-            if let Some((outbox, bytes)) = Outbox::of(&subject) {
+            if let Some((outbox, each)) = Outbox::of(&subject) {
                 let size = sizes.outboxes.entry(outbox).or_default();
-                size.requests += count as u64;
-                size.bytes += count as u64 * bytes;
+                size.requests += count as u64 * each.requests;
+                size.bytes += count as u64 * each.bytes;
             }
         }
         Ok(sizes)

@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::StoredWebhook;
-use api::v1::Event;
-use bytes::Bytes;
+use api::v1::{Event, WebhookFormat};
 use futures_util::future::join_all;
 use model::Timestamp;
 use queue::{Outbox, QueueError};
 use records::{Derived, Directory, Events};
 
-use super::request::{self, Group};
+use super::request::{self, Group, Grouping};
 use super::{Shared, body, gaps, inbox, outbox, readable, time};
 use crate::metrics::Loss;
 
@@ -26,6 +25,8 @@ const MAX_READ_BYTES: usize = 4 << 20;
 const BUDGET: usize = 8 << 20;
 /// The cost of storing a request, in bytes of [`BUDGET`].
 const REQUEST_COST: usize = 32 << 10;
+/// A webhook without batches gets bundles if more requests than this would wait.
+const MAX_UNBUNDLED: u64 = 1000;
 
 /// How long the reader may still store requests when it stops. After this time its batches are redelivered anyway.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -116,7 +117,7 @@ async fn queue_tenant(
     let (mut cost, mut queueing) = (0, Vec::new());
     for webhook in webhooks {
         let events = wanted(webhook, &events);
-        let groups = request::groups(&events, webhook.shown.batch_size);
+        let groups = request::groups(&events, Grouping::Batches(webhook.shown.batch_size));
         cost += groups.map(|group| group.bytes + REQUEST_COST).sum::<usize>();
         if cost > BUDGET {
             break;
@@ -127,7 +128,8 @@ async fn queue_tenant(
         return join_all(queueing).await.into_iter().collect();
     }
     events.retain(|event| webhooks.iter().any(|webhook| body::wants(webhook, event)));
-    let stored = store(shared, &inbox::of(&webhooks[0].tenant), &events, u32::MAX).await?;
+    let inbox = inbox::of(&webhooks[0].tenant);
+    let stored = store(shared, &inbox, &events, Grouping::Batches(u32::MAX)).await?;
     for webhook in webhooks {
         note_dropped(shared, webhook, &wanted(webhook, &events[stored..])).await;
     }
@@ -148,7 +150,16 @@ pub(super) async fn queue(
     webhook: &StoredWebhook,
     events: &[&Event],
 ) -> Result<(), QueueError> {
-    let stored = store(shared, &outbox(webhook), events, webhook.shown.batch_size).await?;
+    if events.is_empty() {
+        return Ok(());
+    }
+    let (outbox, batch_size) = (outbox(webhook), webhook.shown.batch_size);
+    // listmonk counts a repeated bounce again, and a restart repeats bundles.
+    let may_bundle = batch_size <= 1 && webhook.shown.format() != WebhookFormat::Listmonk;
+    let is_behind = shared.room.waiting(&outbox).await? + events.len() as u64 > MAX_UNBUNDLED;
+    let grouping =
+        if may_bundle && is_behind { Grouping::Bundles } else { Grouping::Batches(batch_size) };
+    let stored = store(shared, &outbox, events, grouping).await?;
     note_dropped(shared, webhook, &events[stored..]).await;
     Ok(())
 }
@@ -158,16 +169,13 @@ async fn store(
     shared: &Shared,
     outbox: &Outbox,
     events: &[&Event],
-    batch_size: u32,
+    grouping: Grouping,
 ) -> Result<usize, QueueError> {
-    if events.is_empty() {
-        return Ok(0);
-    }
-    let groups: Vec<Group<'_>> = request::groups(events, batch_size).collect();
+    let groups: Vec<Group<'_>> = request::groups(events, grouping).collect();
     let sizes: Vec<usize> = groups.iter().map(|group| group.bytes).collect();
     let fitting = &groups[..shared.room.reserve(outbox, &sizes).await?];
-    let payloads: Vec<Bytes> = fitting.iter().map(Group::encode).collect();
-    match shared.outboxes.add(outbox, &payloads).await {
+    let requests: Vec<_> = fitting.iter().map(Group::encode).collect();
+    match shared.outboxes.add(outbox, &requests).await {
         Ok(()) => Ok(fitting.iter().map(|group| group.events.len()).sum()),
         Err(QueueError::Full(_) | QueueError::StorageFull(_) | QueueError::TooLarge(_)) => Ok(0),
         Err(error) => Err(error),

@@ -11,7 +11,8 @@ use futures_util::TryStreamExt as _;
 use model::Timestamp;
 use queue::{QueueError, Since};
 
-use super::{RETRY_DELAY, Shared, body, outbox, request, time};
+use super::request::{self, Grouping};
+use super::{RETRY_DELAY, Shared, body, outbox, time};
 use crate::metrics::Loss;
 
 /// How often a replay looks whether the outbox has room.
@@ -64,17 +65,17 @@ async fn queue_from(
         let events = batch.decode().current;
         let events = events.iter().filter(is_replayed);
         let events: Vec<&Event> = events.filter(|event| body::wants(&current, event)).collect();
-        let groups = request::groups(&events, current.shown.batch_size);
-        let payloads: Vec<_> = groups.map(|group| group.encode()).collect();
-        if !payloads.is_empty() {
-            while !shared.room.reserve_if_idle(&outbox, &payloads).await? {
+        let groups = request::groups(&events, Grouping::Batches(current.shown.batch_size));
+        let requests: Vec<_> = groups.map(|group| group.encode()).collect();
+        if !requests.is_empty() {
+            while !shared.room.reserve_if_idle(&outbox, &requests).await? {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             // A removal empties the outbox, and so ends the wait. Nobody would send or erase these requests.
             if shared.current(webhook).is_none() {
                 break;
             }
-            shared.outboxes.add(&outbox, &payloads).await?;
+            shared.outboxes.add(&outbox, &requests).await?;
         }
         *position = (Since::Cursor(batch.cursor), batch.stored_at);
     }

@@ -6,9 +6,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use model::Tenant;
-use queue::{Outbox, OutboxSize, OutboxSizes, Outboxes, QueueError};
+use queue::{Outbox, OutboxEntry, OutboxSize, OutboxSizes, Outboxes, QueueError};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -49,18 +48,23 @@ impl Room {
         Ok(fitting.count())
     }
 
-    /// Reserves room for all `payloads` if the outbox is nearly empty. So a replay leaves the room to new events.
+    /// Reserves room for all `requests` if the outbox is nearly empty. So a replay leaves the room to new events.
     pub(super) async fn reserve_if_idle(
         &self,
         outbox: &Outbox,
-        payloads: &[Bytes],
+        requests: &[OutboxEntry],
     ) -> Result<bool, QueueError> {
         let mut usage = self.usage().await?;
         let is_idle = usage.has_min_share(outbox);
         if is_idle {
-            payloads.iter().for_each(|payload| usage.add(outbox, payload.len()));
+            requests.iter().for_each(|request| usage.add(outbox, request.payload.len()));
         }
         Ok(is_idle)
+    }
+
+    /// About how many requests wait in `outbox`. A new bundle counts as one for up to [`MAX_AGE`].
+    pub(super) async fn waiting(&self, outbox: &Outbox) -> Result<u64, QueueError> {
+        Ok(self.usage().await?.sizes.outboxes.get(outbox).map_or(0, |size| size.requests))
     }
 
     /// The sizes of all outboxes.
@@ -113,7 +117,8 @@ impl Usage {
 
     fn add(&mut self, outbox: &Outbox, bytes: usize) {
         let bytes = OutboxSize::counted_bytes(bytes);
-        self.sizes.outboxes.entry(outbox.clone()).or_default().bytes += bytes;
+        let size = self.sizes.outboxes.entry(outbox.clone()).or_default();
+        (size.requests, size.bytes) = (size.requests + 1, size.bytes + bytes);
         *self.tenants.entry(outbox.tenant.clone()).or_default() += bytes;
         self.total += bytes;
     }

@@ -1,7 +1,7 @@
 //! Sends the requests in the outbox of one webhook.
 //!
 //! A failed request stays in the outbox, and only its next attempt is kept in memory. So after a restart, every waiting
-//! request is due at once, and a batch that was accepted in part is sent again whole.
+//! request is due at once, and a batch or bundle that was accepted in part is sent again whole.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) struct Sender {
     last_read: u64,
     has_more: bool,
     unsent: VecDeque<WaitingRequest>,
-    /// The batches whose next part is due.
+    /// The batches and bundles whose next part is due.
     continued: VecDeque<Open>,
     in_flight: FuturesUnordered<JoinHandle<Option<Ended>>>,
     retries: BTreeSet<(Instant, Turn)>,
@@ -189,7 +189,8 @@ impl Sender {
         request.into_iter().chain(self.attempts.due()).min()
     }
 
-    async fn settle(&mut self, Ended { open, bytes, posted }: Ended) {
+    async fn settle(&mut self, ended: Ended) {
+        let Ended { mut open, bytes, posted, has_only_notices } = ended;
         let Posted { attempt, retry_after } = posted;
         let (now, turn) = (Instant::now(), open.turn);
         if attempt.succeeded {
@@ -199,26 +200,35 @@ impl Sender {
             self.backoff.succeeded();
             self.failing_since = None;
             self.shared.note_recovery(&self.webhook).await;
-            self.continued.extend(Some(open).filter(|open| !open.is_done()));
+            if !open.is_round_over() {
+                self.continued.push_back(open);
+            } else if !open.is_done() {
+                self.retry_later(turn);
+            }
         } else if attempt.status == TOO_LARGE && attempt.events > 1 {
             self.backoff.too_large(bytes, now);
             self.backoff.wait(retry_after.unwrap_or_default(), now);
             self.continued.push_back(open);
         } else {
-            let next = Turn { attempt: turn.attempt + 1, ..turn };
-            self.retries.insert((now + retry_delay(turn.attempt), next));
+            if open.leave_for_next_round(self.webhook.shown.batch_size) && !open.is_round_over() {
+                // Not among the continued ones: those would go before new requests while the endpoint seems to be down.
+                self.retries.insert((now, open.turn));
+            } else {
+                self.retry_later(open.turn);
+            }
             self.backoff.failed(turn.attempt, now);
             self.backoff.wait(retry_after.unwrap_or_default(), now);
             // A refused notice must cause no other (ADR 79). The webhooks of the tenant `operator` have no other purpose.
-            if !open.has_only_notices()
-                || self.webhook.tenant.is_operator()
-                || attempt.status == GONE
-            {
+            if !has_only_notices || self.webhook.tenant.is_operator() || attempt.status == GONE {
                 let since = *self.failing_since.get_or_insert(self.shared.clock.now());
                 self.shared.note_failure(&self.webhook, &attempt, since).await;
             }
         }
         self.attempts.push(attempt);
+    }
+
+    fn retry_later(&mut self, turn: Turn) {
+        self.retries.insert((Instant::now() + retry_delay(turn.attempt), turn.again()));
     }
 
     fn retry_all_now(&mut self) {
