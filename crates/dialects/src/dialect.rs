@@ -11,7 +11,7 @@ use crate::call::add_header;
 use crate::{Call, Error, mailgun, resend, sendgrid, ses};
 
 /// The first segments of Resend's paths. All but the first are only refused in its shape.
-const RESEND: [&str; 9] = [
+const RESEND: [&str; 11] = [
     "emails",
     "api-keys",
     "audiences",
@@ -19,8 +19,10 @@ const RESEND: [&str; 9] = [
     "contacts",
     "domains",
     "segments",
+    "suppressions",
     "templates",
     "topics",
+    "webhooks",
 ];
 
 /// A vendor's API.

@@ -55,6 +55,7 @@ fn all_outcomes() -> Vec<Event> {
         suppressed(SuppressionReason::Unsubscribe),
         Event { engagement: Some(machine), ..event(Kind::Opened) },
         Event { recipient: String::new(), ..event(Kind::Clicked) },
+        Event { next_attempt_at: Some(Default::default()), ..event(Kind::Accepted) },
     ];
     all.extend(
         [Kind::Accepted, Kind::Deferred, Kind::Delivered, Kind::Bounced, Kind::Expired].map(event),
@@ -93,6 +94,7 @@ fn each_outcome_has_the_vendors_name() {
         suppressed | email.suppressed | failed 606 | dropped | Bounce Permanent
         opened | | | |
         clicked | | | |
+        accepted | email.scheduled | accepted | processed | Send
         accepted | email.sent | accepted | processed | Send
         deferred | email.delivery_delayed | failed 451 | deferred | DeliveryDelay
         delivered | email.delivered | delivered 250 | delivered | Delivery

@@ -55,6 +55,7 @@ fn details(source: &Source<'_>) -> Option<(&'static str, Value)> {
         }})
     };
     Some(match source.outcome {
+        Outcome::Accepted if source.event.next_attempt_at.is_some() => ("scheduled", json!({})),
         Outcome::Accepted => ("sent", json!({})),
         Outcome::Deferred => ("delivery_delayed", json!({})),
         Outcome::Delivered => ("delivered", json!({})),
