@@ -54,8 +54,8 @@ impl Limits {
         Self { start: Some(start), ..Self::new(None, 1) }
     }
 
-    /// Adds the daily cap of a warm-up. A twelfth of it may be used in one hour, and the last fifth of both is kept
-    /// for transactional mail.
+    /// Adds the daily cap of a warm-up. A twelfth of it may be used in one hour. The last fifth of both is kept for
+    /// transactional mail, which may also use the day's fifth at once.
     pub fn with_warm_up(mut self, per_day: u32) -> Self {
         self.caps.warm_up = Some(per_day);
         self

@@ -18,8 +18,8 @@ use crate::PROGRAM;
 
 const COLD: &str = "127.0.0.2";
 const WARM: &str = "127.0.0.3";
-/// A daily cap of 240 allows 20 messages in an hour, and 16 of them may be bulk mail.
-const HOUR: usize = 20;
+/// A daily cap of 240 allows 20 messages in an hour, and 16 of them may be bulk mail. Transactional mail may add 48.
+const HOUR: usize = 68;
 const BULK_HOUR: usize = 16;
 
 /// Two providers with a name, and two without.

@@ -66,7 +66,11 @@ impl Caps {
 
     /// The caps for mail of `class`.
     fn of(self, class: Class) -> impl Iterator<Item = Cap> {
-        let spread = self.warm_up.map(|count| count.div_ceil(WARM_UP_HOURS));
+        // Login links come when a newsletter has just used up the hour, so the reserved part is not spread.
+        let spread = self.warm_up.map(|count| match class {
+            Class::Bulk => count.div_ceil(WARM_UP_HOURS),
+            Class::Transactional => count.div_ceil(WARM_UP_HOURS) + count / RESERVED_PART,
+        });
         let caps = [
             (self.per_hour, Window::Hour, false),
             (self.per_day, Window::Day, false),
@@ -204,7 +208,7 @@ mod tests {
     #[test]
     fn a_warm_up_is_spread_and_keeps_a_fifth_for_transactional_mail() {
         let caps = Caps { warm_up: Some(600), ..Caps::default() };
-        for (class, per_hour, per_day) in [(Class::Bulk, 40, 480), (Class::Transactional, 50, 600)]
+        for (class, per_hour, per_day) in [(Class::Bulk, 40, 480), (Class::Transactional, 170, 600)]
         {
             let times = send(caps, class);
             assert_eq!((most_within(&times, HOUR), most_within(&times, DAY)), (per_hour, per_day));

@@ -245,7 +245,7 @@ mod tests {
     fn an_attempt_that_was_not_made_leaves_its_room_under_the_cap() {
         let path = Path { provider: Provider::new("google"), source: "eu-1".parse().unwrap() };
         let (class, now) = (Class::Transactional, 1e9);
-        let one_an_hour = Limits::new(None, 1).with_warm_up(12);
+        let one_an_hour = Limits::new(None, 1).with_warm_up(4);
         let mut tracker = Tracker::new(Scope::Path(path), one_an_hour);
         let share = |tracker: &mut Tracker, wanted: Option<Class>| {
             let change = tracker.take_change(wanted).unwrap();
