@@ -38,12 +38,12 @@ async fn a_burst_arrives_once_in_batches_that_the_endpoint_takes() -> anyhow::Re
     cluster.finish().await
 }
 
-/// Stored singly, half of these events would fit. One in a hundred is too large for the endpoint, and holds up no other.
+/// Stored singly, not all of these events would fit. One in a hundred is too large for the endpoint, and holds up no other.
 #[tokio::test]
 async fn a_webhook_without_batches_keeps_a_large_burst() -> anyhow::Result<()> {
-    const CALLS: usize = 3;
+    const CALLS: usize = 5;
     const EACH: usize = 1000;
-    let setup = setup().configured(|config| config.nats.event_bytes = "24MiB".into());
+    let setup = setup().configured(|config| config.nats.event_bytes = "56MiB".into());
     let mut cluster = setup.start_with(0).await?;
     let mut receiver = Receiver::start().await?;
     receiver.answer("shop", None);
