@@ -191,7 +191,7 @@ redis:
     className: ""
   resources:
     requests: { cpu: 100m, memory: 1Gi }
-    limits: { memory: 2Gi }          # half of it is for data: about a kilobyte for each recipient of the last three days
+    limits: { memory: 2Gi }          # half of it is for data: without a message log, 2 KB for each recipient of three days
   nodeSelector: {}
   tolerations: []
   affinity: {}

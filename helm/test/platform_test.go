@@ -167,6 +167,13 @@ func TestMountCheckCanBeTurnedOff(t *testing.T) {
 	}
 }
 
+func TestNotesKnowTheAdminKey(t *testing.T) {
+	notes := mustRender(t, "config: { ingest: { admin_keys: [{ name: platform, key_sha256: digest }] } }").notes
+	if !strings.Contains(notes, "create a tenant") || strings.Contains(notes, "Nobody can submit") {
+		t.Errorf("the notes do not lead to a tenant's key: %s", notes)
+	}
+}
+
 func TestNotesGiveTheCapacityOfRedis(t *testing.T) {
 	for values, want := range map[string]string{
 		"": "1024 MiB: about 512000 recipients in 3d",

@@ -108,6 +108,11 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 {{- if and (.Values.config.feedback).tracking_url (not .Values.feedback.enabled) -}}
 {{- fail "config.feedback.tracking_url is set, but nothing would answer tracked links: set feedback.enabled=true" -}}
 {{- end -}}
+{{- range regexFindAll "/etc/postrider-secrets/[^/\"]+/" (toJson .Values.config) -1 -}}
+{{- if not (or (has (base .) $.Values.secrets) (contains (clean .) (toJson $.Values.extraVolumeMounts))) -}}
+{{- fail (printf "config names a file in %s, but that Secret is not mounted: add %q to the list `secrets`" . (base .)) -}}
+{{- end -}}
+{{- end -}}
 {{- if and .Values.gateway.enabled (not .Values.gateway.parentRefs) -}}
 {{- fail "gateway.enabled is true: name your Gateway in gateway.parentRefs" -}}
 {{- end -}}
