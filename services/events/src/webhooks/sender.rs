@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::StoredWebhook;
 use api::v1::WebhookState;
@@ -212,7 +213,7 @@ impl Sender {
         } else {
             if open.leave_for_next_round(self.webhook.shown.batch_size) && !open.is_round_over() {
                 // Not among the continued ones: those would go before new requests while the endpoint seems to be down.
-                self.retries.insert((now, open.turn));
+                queue_rest(&mut self.retries, open.turn, now);
             } else {
                 self.retry_later(open.turn);
             }
@@ -234,5 +235,27 @@ impl Sender {
     fn retry_all_now(&mut self) {
         let now = Instant::now();
         self.retries = self.retries.iter().map(|(_, turn)| (now, *turn)).collect();
+    }
+}
+
+/// Makes the rest of a bundle due. In the first round it goes before all retries: as probes, those may fail for hours.
+fn queue_rest(retries: &mut BTreeSet<(Instant, Turn)>, rest: Turn, now: Instant) {
+    let first = retries.first().filter(|_| rest.attempt == 1);
+    let before = first.and_then(|(due, _)| due.checked_sub(Duration::from_nanos(1)));
+    retries.insert((before.unwrap_or(now).min(now), rest));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_without_an_attempt_go_before_overdue_retries() {
+        let due = Instant::now();
+        let now = due + Duration::from_secs(60);
+        let mut retries = BTreeSet::from([(due, Turn::first(1).again())]);
+        queue_rest(&mut retries, Turn::first(2).again(), now);
+        queue_rest(&mut retries, Turn::first(3), now);
+        assert_eq!(Vec::from_iter(retries.iter().map(|(_, turn)| turn.number)), [3, 1, 2]);
     }
 }
