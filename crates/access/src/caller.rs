@@ -38,7 +38,7 @@ impl Caller {
             Self::Tenant(_) => Err(status(
                 Code::PermissionDenied,
                 "ADMIN_KEY_NEEDED",
-                "this needs an admin key of the installation (ingest.admin_key_sha256 or ingest.admin_keys)",
+                "this needs an admin key of the installation (ingest.admin_keys); after `postrider init`, add --profile admin",
             )),
             Self::Nobody => Err(missing_key()),
         }
