@@ -198,8 +198,14 @@ async fn accept_until_cut(
     eventually("messages are accepted", TIMEOUT, async || Ok(submit(numbers.start).await.ok()))
         .await?;
     let mut answers = stream::iter(numbers.skip(1).map(submit)).buffer_unordered(IN_FLIGHT);
-    let mut is_cut = false;
+    let (mut is_cut, began) = (false, Instant::now());
     while let Some(answer) = answers.next().await {
+        ensure!(
+            is_cut || began.elapsed() < TIMEOUT,
+            "cut {cut} never came: {} are accepted, and the queue has {:?} batches of deferred jobs and parts of shared bodies",
+            accepted.len() - known,
+            set_aside(cluster.nats_url()?).await?
+        );
         match answer {
             Ok(to) => drop(accepted.insert(to)),
             Err(_) if is_cut => break,
