@@ -144,9 +144,10 @@ async fn other_mail_goes_on(cluster: &Cluster) -> anyhow::Result<()> {
     let receipt = acme.submit(receipt).await?.message_id;
     acme.has_event(&receipt, EventKind::Complained).await?;
 
-    submit_all(&acme, good("summer").map(|to| campaign(ACME, "summer", &to)), drop).await?;
-    let last = acme.submit(campaign(ACME, "summer", "ann+last@gmail.example")).await?;
-    waits_for(&acme, &last.message_id, "the first portion of its campaign").await?;
+    // With overflow lanes, the messages that wait need not be the last ones.
+    let (summer, mut ids) = (good("summer").map(|to| campaign(ACME, "summer", &to)), Vec::new());
+    submit_all(&acme, summer, |accepted| ids.push(accepted.message_id)).await?;
+    waits_for(&acme, &ids, "the first portion of its campaign").await?;
     eventually("a good campaign is sent after its wait", PATIENCE, async || {
         Ok((offered(cluster, "+news-")?.len() == portion() + 20).then_some(()))
     })
@@ -192,7 +193,7 @@ async fn resumed_mail_is_counted_anew(cluster: &Cluster) -> anyhow::Result<()> {
     let api = cluster.api(GLOBEX)?;
     cluster.administer("cancel --tenant globex --class transactional").await?;
     let held = api.submit(mail(GLOBEX, "ann+held@gmail.example")).await?.message_id;
-    let explained = waits_for(&api, &held, "addresses are dead").await?;
+    let explained = waits_for(&api, std::slice::from_ref(&held), "addresses are dead").await?;
     assert_eq!(explained.cause(), Cause::Suspended);
     let news = api.submit(campaign(GLOBEX, "", "ann+bulk@gmail.example")).await?;
     api.has_event(&news.message_id, EventKind::Delivered).await?;
@@ -228,7 +229,8 @@ async fn the_figures_are_those_of_the_ledger(cluster: &Cluster) -> anyhow::Resul
     assert_eq!(found.problems, [""; 0]);
     assert_eq!(found.tenants[ACME].results.map(|all| all.complaints), Some(1));
     assert_eq!(found.tenants[GLOBEX].findings, [], "paused again for the old mail");
-    let checks = &found.tenants[ACME].domains[0].checks;
+    // The other tenant's list may have been stopped so early that its good mail outweighs it.
+    let checks = &found.tenants[GLOBEX].domains[0].checks;
     for (name, expected) in [
         ("spf", CheckResult::Passed),
         ("dkim", CheckResult::Passed),
@@ -332,12 +334,18 @@ async fn findings(api: &Api) -> anyhow::Result<Vec<GuardFinding>> {
     Ok(reputation(api).await?.tenants.remove(0).findings)
 }
 
-/// Waits until `why` says that a message waits for `text`.
-async fn waits_for(api: &Api, id: &str, text: &str) -> anyhow::Result<Explanation> {
+/// Waits until `why` says that one of the messages waits for `text`.
+async fn waits_for(api: &Api, ids: &[String], text: &str) -> anyhow::Result<Explanation> {
     eventually(text, PATIENCE, async || {
-        let request = ExplainRequest { id: id.to_owned(), tenant: String::new() };
-        let jobs = api.operations().explain(request).await.map(|answer| answer.into_inner().jobs);
-        Ok(jobs.into_iter().flatten().find(|job| job.waits_for.contains(text)))
+        for id in ids.iter().rev() {
+            let request = ExplainRequest { id: id.clone(), tenant: String::new() };
+            let answer = api.operations().explain(request).await;
+            let mut jobs = answer.into_iter().flat_map(|answer| answer.into_inner().jobs);
+            if let Some(job) = jobs.find(|job| job.waits_for.contains(text)) {
+                return Ok(Some(job));
+            }
+        }
+        Ok(None)
     })
     .await
 }

@@ -25,6 +25,8 @@ const MAX_OVERTAKING: f64 = 100.0;
 async fn a_busy_worker_keeps_sending() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).configured(|config| {
         config.nats.lanes = 1;
+        // At the rates at which learning starts, the sites would really be slower than the worker.
+        config.delivery.limits.learning = false;
         config.mailsim.providers =
             (0..PROVIDERS).map(|number| provider(&format!("p{number}"))).collect();
     });

@@ -35,6 +35,8 @@ async fn the_log_equals_the_ledger() -> anyhow::Result<()> {
     cluster.stack()?.add_domain(0, "acme.example").await?;
     let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
     cluster.administer("tenant counted-tags acme plan").await?;
+    // A tenth of the addresses are dead, and the guard would hold a backlog of them.
+    cluster.administer("guard set --action off").await?;
     start_events(&mut cluster, "events-1").await?;
     cluster.logged("events-1", "this process writes").await?;
     start_events(&mut cluster, "events-2").await?;

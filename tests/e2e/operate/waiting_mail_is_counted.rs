@@ -99,11 +99,10 @@ async fn a_large_backlog_is_estimated() -> anyhow::Result<()> {
         .administered()
         .configured(|config| config.nats.lanes = 1);
     let cluster = setup.start_with(0).await?;
-    let large = letter_of(200 << 10, "ann@gmail.example");
-    for (domain, recipients) in [("gmail.example", 2000), ("yahoo.example", 1000)] {
-        for request in to_many(&large, domain, recipients) {
-            cluster.api(0)?.submit(request).await?;
-        }
+    // Single messages, because the recipients of one message share its body, and have small jobs.
+    for (domain, count) in [("gmail.example", 2000), ("yahoo.example", 1000)] {
+        let large = |number| letter_of(200 << 10, &format!("customer{number}@{domain}"));
+        submit_all(&cluster.api(0)?, (0..count).map(large), drop).await?;
     }
     let counted = top(&cluster, Grouping::Domain).await?;
     let (total, gmail) =
