@@ -148,6 +148,12 @@ async fn lost(nodes: usize, sync: Sync) -> anyhow::Result<usize> {
     let lost = lost.len();
     // A cluster that is not finished shows its logs and keeps them.
     ensure!(sync == Sync::WhenItLikes || lost == 0, "accepted and lost: {lost}");
+    if sync == Sync::WhenItLikes {
+        // Streams that were not synced may never recover, and a worker that stops waits for them.
+        for worker in 1..=WORKERS {
+            cluster.kill(&format!("worker-{worker}")).await?;
+        }
+    }
     cluster.finish().await?;
     Ok(lost)
 }
