@@ -68,7 +68,7 @@ func (n *node) start(workload workload, name string) (*pod, error) {
 	if len(spec.Containers) != 1 {
 		return nil, errors.New("this runs pods with one container, and sidecars")
 	}
-	if spec.RestartPolicy == core.RestartPolicyNever {
+	if workload.template.Annotations["helm.sh/hook"] == "test" {
 		return nil, p.complete()
 	}
 	p.main = p.keep(spec.Containers[0])
@@ -77,7 +77,7 @@ func (n *node) start(workload workload, name string) (*pod, error) {
 	return p, nil
 }
 
-// complete runs the container of a pod that is never restarted, and then removes the pod.
+// complete runs the container of a pod of `helm test` once, and then removes the pod.
 func (p *pod) complete() error {
 	spec := p.workload.template.Spec.Containers[0]
 	err := p.runOnce(spec)
@@ -149,7 +149,7 @@ func (p *pod) probe() {
 		if !started {
 			started = p.ask(spec.StartupProbe) == nil
 		} else {
-			p.ready.Store(p.ask(spec.ReadinessProbe) == nil)
+			p.ready.Store(spec.ReadinessProbe == nil || p.ask(spec.ReadinessProbe) == nil)
 			failures++
 			if spec.LivenessProbe == nil || p.ask(spec.LivenessProbe) == nil {
 				failures = 0

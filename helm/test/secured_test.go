@@ -38,7 +38,7 @@ func TestRunPasswordsAndTLS(t *testing.T) {
 	n.followPage()
 	// The pod of `helm test`.
 	hook := find[*core.Pod](t, result, "postrider-test-default")
-	if _, err := n.start(workload{template: core.PodTemplateSpec{Spec: hook.Spec}}, hook.Name); err != nil {
+	if _, err := n.start(workload{template: core.PodTemplateSpec{ObjectMeta: hook.ObjectMeta, Spec: hook.Spec}}, hook.Name); err != nil {
 		t.Error(err)
 	}
 
