@@ -53,7 +53,7 @@ const DEFERRED_EVERY: u32 = 3;
 const CLOSED: &str = "closed";
 /// The provider's downtime per cut. Longer than startup, elections and accepting the messages take,
 /// even on a slow machine.
-const CLOSED_FOR: Duration = Duration::from_secs(90);
+const CLOSED_FOR: Duration = Duration::from_secs(150);
 /// The power is cut after a random multiple, in this range, of one cut's share of the messages.
 const CUT_AFTER: std::ops::Range<f64> = 1.0..1.2;
 const TIMEOUT: Duration = Duration::from_secs(600);
