@@ -34,7 +34,7 @@ func newNetwork() (*network, error) {
 	}
 	return &network{addresses: map[string]string{}, listeners: map[string][]net.Listener{}}, ip(
 		"link set lo up",
-		"link add "+bridge+" type bridge",
+		"link add "+bridge+" address "+hardwareAddress(ownAddress)+" type bridge",
 		"addr add "+ownAddress+prefix+" dev "+bridge,
 		"link set "+bridge+" up",
 	)
@@ -68,6 +68,12 @@ func (n *network) address(name string) string {
 	return n.addresses[name]
 }
 
+// hardwareAddress gives the same one for the same IP address. Otherwise the bridge and a returning pod would change theirs,
+// and stale ARP caches would cut pods off for a minute.
+func hardwareAddress(address string) string {
+	return append(net.HardwareAddr{2, 0}, net.ParseIP(address).To4()...).String()
+}
+
 // assign gives a name the address that somebody else has chosen.
 func (n *network) assign(name, address string) {
 	n.mutex.Lock()
@@ -80,7 +86,7 @@ func (n *network) join(pod string) error {
 	outside := n.cable(pod)
 	return ip(
 		"netns add "+pod,
-		"link add "+outside+" type veth peer name eth0 netns "+pod,
+		"link add "+outside+" type veth peer name eth0 address "+hardwareAddress(n.address(pod))+" netns "+pod,
 		"link set "+outside+" master "+bridge+" up",
 		"-netns "+pod+" addr add "+n.address(pod)+prefix+" dev eth0",
 		"-netns "+pod+" link set eth0 up",
