@@ -61,8 +61,8 @@ pub struct RawConfig {
     /// The workers' own sources, for blocklist checks and DMARC reports. Empty: the one in `[delivery]`. Set it if
     /// workers have other values there than the feedback service.
     pub worker_sources: Vec<RawWorkerSource>,
-    /// The maximum number of open connections. One client may have a tenth of them. At the limit, a
-    /// new connection replaces one of the client that has the most.
+    /// The maximum number of open connections. One client may have a quarter of them. At the limit,
+    /// a new connection replaces one of the client that has the most.
     pub max_connections: usize,
     /// How long open sessions and reports may take to finish at shutdown.
     pub drain_deadline: String,

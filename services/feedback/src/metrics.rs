@@ -42,7 +42,7 @@ pub const DROPPED_CONNECTIONS: Metric = Metric {
     unit: Unit::Things("connection"),
     labels: &["reason"],
     about: "SMTP connections that were closed at a limit: port_full (replaced by a new one at feedback.max_connections), \
-         or client_limit (refused, because its client has a tenth of them).",
+         or client_limit (refused, because its client has a quarter of them).",
     question: "Is the port for bounces and complaints full?",
 };
 /// Requests for tracked links and pixels.

@@ -58,11 +58,11 @@ async fn a_flood_keeps_no_report_out() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-/// Ten clients take all connections, and stop in the middle of a message.
+/// Four clients take all connections, and stop in the middle of a message.
 async fn stalled_clients_make_room(cluster: &Cluster, port: SocketAddr) -> anyhow::Result<()> {
     let mut crowd = Vec::new();
     for number in 0..CONNECTIONS {
-        let mut client = connect(port, 100 + number % 10).await?;
+        let mut client = connect(port, 100 + number % 4).await?;
         begin(&mut client, &[ABUSE]).await?;
         crowd.push(client);
     }

@@ -1,7 +1,7 @@
 //! Shares the port's connections among clients, so that no group of them keeps a mail server out.
 //!
-//! One client may have a tenth of the connections. If all are in use, a new connection replaces one of the client that
-//! has the most: the one that has gone longest without progress. Commands such as NOOP are no progress.
+//! One client may have a quarter of the connections. If all are in use, a new connection replaces one of the client
+//! that has the most: the one that has gone longest without progress. Commands such as NOOP are no progress.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -13,8 +13,9 @@ use parking_lot::Mutex;
 use runtime::Shutdown;
 use tokio::time::Instant;
 
-/// A divisor of the limit: the part of all connections that one client may have.
-const CLIENT_SHARE: usize = 10;
+/// A divisor of the limit: the part of all connections that one client may have. By default that is 50. Postfix
+/// sends over 20 connections and keeps more in its cache. If it is refused, it defers all its reports for minutes.
+const CLIENT_SHARE: usize = 4;
 /// The minimum time between two warnings that the port is full.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -162,13 +163,20 @@ mod tests {
 
     #[test]
     fn a_client_has_its_share_of_connections() {
-        let port = Connections::new(10);
+        let port = Connections::new(CLIENT_SHARE);
         let first = connect(&port, 1);
         assert!(first.is_some() && connect(&port, 1).is_none());
         assert!(connect(&port, 2).is_some());
         drop(first);
         assert!(connect(&port, 1).is_some());
         assert!(port.open.lock().clients.is_empty());
+    }
+
+    #[test]
+    fn the_default_has_room_for_a_postfix_and_its_cached_connections() {
+        let port = Connections::new(crate::config::RawConfig::default().max_connections);
+        let open: Vec<_> = (0..40).map_while(|_| connect(&port, 1)).collect();
+        assert_eq!(open.len(), 40);
     }
 
     #[test]
