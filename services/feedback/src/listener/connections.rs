@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use runtime::Shutdown;
 use tokio::time::Instant;
 
-/// A divisor of the limit: the part of all connections that one client may have. By default that is 50. Postfix
-/// sends over 20 connections and keeps more in its cache. If it is refused, it defers all its reports for minutes.
+/// One client may have the limit divided by this: 50 connections by default. A busy Postfix needs more than 20. If
+/// one of its connections is refused, it can defer all its reports for minutes.
 const CLIENT_SHARE: usize = 4;
 /// The minimum time between two warnings that the port is full.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_has_room_for_a_postfix_and_its_cached_connections() {
+    fn the_default_has_room_for_a_busy_postfix() {
         let port = Connections::new(crate::config::RawConfig::default().max_connections);
         let open: Vec<_> = (0..40).map_while(|_| connect(&port, 1)).collect();
         assert_eq!(open.len(), 40);
