@@ -6,7 +6,9 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use model::{Clock as _, SystemClock};
 use rustix::process::Signal;
-use tests::{Books, Duplicate, Setup, letter, messages, provider, standstill, submit_all};
+use tests::{
+    Books, Duplicate, Setup, eventually, letter, messages, provider, standstill, submit_all,
+};
 
 use crate::PROGRAM;
 use crate::support::drained::drained;
@@ -40,27 +42,34 @@ async fn a_stopped_worker_sends_nothing_late() -> anyhow::Result<()> {
         let mut unhurried = provider("gmail");
         unhurried.latency = "50ms".into();
         config.mailsim.providers = vec![unhurried];
-        // With one lane, the worker to be paused gets jobs too.
+        // With one lane, both workers pull the same jobs.
         config.nats.lanes = 1;
         config.delivery.limits.connections = CONNECTIONS;
     });
     for message in LOGGED_AFTER_A_PAUSE {
         setup = setup.allowing(message);
     }
-    let mut cluster = setup.start_with(2).await?;
+    let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
     let mut events = api.events().await?;
     let mut books = Books::default();
     let letters = (0..count).map(|number| letter(&format!("customer{number}@gmail.example")));
     submit_all(&api, letters, |answer| books.accepted(answer)).await?;
-    books.read_until_ended(count / 10, &mut events, TIMEOUT).await?;
 
+    // Alone and behind a full queue, the worker is sure to be sending when it is paused.
+    cluster.stack()?.start_worker("worker-1")?;
+    let is_sending = async || Ok((cluster.ledger()?.len() >= count / 10).then_some(()));
+    eventually("a tenth has arrived", TIMEOUT, is_sending).await?;
     let worker = cluster.take("worker-1")?;
     worker.signal(Signal::STOP)?;
     let stopped_at = SystemClock.now();
+    assert!(cluster.ledger()?.len() < count, "the worker had nothing left to send");
+
+    // It resumes only after the other has sent its jobs, so whatever it still sends arrives twice.
+    cluster.stack()?.start_worker("worker-2")?;
     tokio::time::sleep(standstill(STANDSTILL)).await;
-    worker.signal(Signal::CONT)?;
     books.read_until_ended(count, &mut events, TIMEOUT).await?;
+    worker.signal(Signal::CONT)?;
     drained(cluster.nats_url()?).await?;
     assert_eq!(worker.stop(TIMEOUT).await?.code(), Some(0));
 
