@@ -104,7 +104,13 @@ async fn a_large_backlog_is_estimated() -> anyhow::Result<()> {
         let large = |number| letter_of(200 << 10, &format!("customer{number}@{domain}"));
         submit_all(&cluster.api(0)?, (0..count).map(large), drop).await?;
     }
-    let counted = top(&cluster, Grouping::Domain).await?;
+    let submitted = SystemClock.now();
+    let counted = eventually("the mail is counted anew", PATIENCE, async || {
+        let counted = top(&cluster, Grouping::Domain).await?;
+        let as_of = counted.as_of.as_ref().and_then(api::timestamp_from_wire);
+        Ok((as_of > Some(submitted)).then_some(counted))
+    })
+    .await?;
     let (total, gmail) =
         (counted.total.clone().unwrap_or_default(), row(&counted, "gmail.example"));
     println!("{} of 3000 in all, {gmail} of 2000 to one domain", total.waiting);

@@ -31,8 +31,6 @@ const FRESH_FACTOR: u32 = 4;
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a caller waits for a new snapshot before it uses the last one.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
-/// From this many waiting jobs on, a count can take longer than [`REFRESH_TIMEOUT`] on an idle machine.
-const LARGE_BACKLOG: u64 = 5000;
 /// The maximum bytes of domain names in one query. A NATS message is limited to 1 MB.
 const MAX_QUERY_BYTES: usize = 512 << 10;
 
@@ -199,16 +197,10 @@ async fn take_snapshots(
 
 /// Replaces the snapshot that callers get when a new one takes too long. Otherwise it would be as old as the last
 /// call, perhaps days. Wakes no caller.
-///
-/// The first caller gets a fallback only if the backlog is large. Otherwise it waits for the exact count.
 fn renew_fallback(snapshots: &watch::Sender<Option<Taken>>, taken: Result<Snapshot, QueueError>) {
     let renewed = taken.ok().map(|snapshot| Snapshot { is_background: true, ..snapshot });
-    let waiting = renewed.iter().flat_map(|snapshot| &snapshot.count.waiting);
-    let is_large = waiting.map(|group| group.jobs).sum::<u64>() >= LARGE_BACKLOG;
     snapshots.send_if_modified(|last| {
-        if is_large || matches!(last, Some(Ok(_))) {
-            *last = renewed.map(Arc::new).map(Ok);
-        }
+        *last = renewed.map(Arc::new).map(Ok);
         false
     });
 }
@@ -424,5 +416,14 @@ mod tests {
         assert_eq!(found, (2, Duration::ZERO));
         renew_fallback(&snapshots, Ok(Snapshot::of_workers(3)));
         assert_eq!(shown().await, (3, REFRESH_TIMEOUT), "only a fallback");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_caller_has_a_fallback_too() {
+        let (snapshots, last) = watch::channel(None);
+        let shared = Snapshots { last, wanted: Arc::default() };
+        renew_fallback(&snapshots, Ok(Snapshot::of_workers(1)));
+        let answer = timeout(REFRESH_TIMEOUT * 2, shared.current()).await.expect("in time");
+        assert_eq!(answer.unwrap().reports.workers, 1);
     }
 }
