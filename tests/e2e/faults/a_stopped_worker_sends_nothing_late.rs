@@ -14,9 +14,11 @@ use crate::PROGRAM;
 use crate::support::drained::drained;
 
 const MESSAGES: usize = 800;
-/// Longer than the 10 s after which the queue gives a silent worker's jobs to another.
+/// The shortest pause: longer than the 10 s after which the queue gives a silent worker's jobs to another.
 /// [`standstill`] gives the length for `make proof`.
 const STANDSTILL: Duration = Duration::from_secs(15);
+/// How long the resumed worker runs. A worker that is shutting down would begin none of its old jobs anyway.
+const RESUMED: Duration = Duration::from_secs(3);
 /// The log messages that are expected from a worker whose deadlines have passed.
 const LOGGED_AFTER_A_PAUSE: [&str; 8] = [
     "redis does not answer, going on without histories",
@@ -65,11 +67,12 @@ async fn a_stopped_worker_sends_nothing_late() -> anyhow::Result<()> {
     let stopped_at = SystemClock.now();
     assert!(cluster.ledger()?.len() < count, "the worker had nothing left to send");
 
-    // It resumes only after the other has sent its jobs, so whatever it still sends arrives twice.
     cluster.stack()?.start_worker("worker-2")?;
     tokio::time::sleep(standstill(STANDSTILL)).await;
     books.read_until_ended(count, &mut events, TIMEOUT).await?;
+    // All jobs have ended, so whatever worker-1 still sends arrives twice.
     worker.signal(Signal::CONT)?;
+    tokio::time::sleep(RESUMED).await;
     drained(cluster.nats_url()?).await?;
     assert_eq!(worker.stop(TIMEOUT).await?.code(), Some(0));
 
