@@ -50,8 +50,10 @@ async fn a_backlog_outlives_its_worker_and_leaves_when_its_limit_rises() -> anyh
     let mut books = submit(&cluster, 0, backlog(), |_| "capped.example".into()).await?;
     stands_still(&cluster).await?;
     assert!(cluster.ledger()?.len() <= 20);
-    let top = cluster.administer("top").await?;
-    assert!(top.contains("our cap: 20/d"), "{top}");
+    eventually("top names the cap", PATIENCE, async || {
+        Ok(cluster.administer("top").await?.contains("our cap: 20/d").then_some(()))
+    })
+    .await?;
 
     let subjects = broker::subjects(cluster.nats_url()?).await?;
     let lane = subjects.iter().find_map(|subject| subject.strip_prefix("dw.b.")?.split('.').next());

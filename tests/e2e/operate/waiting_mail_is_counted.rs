@@ -105,7 +105,7 @@ async fn a_large_backlog_is_estimated() -> anyhow::Result<()> {
         submit_all(&cluster.api(0)?, (0..count).map(large), drop).await?;
     }
     let submitted = SystemClock.now();
-    let counted = eventually("the mail is counted anew", PATIENCE, async || {
+    let counted = eventually("the next count has ended", PATIENCE, async || {
         let counted = top(&cluster, Grouping::Domain).await?;
         let as_of = counted.as_of.as_ref().and_then(api::timestamp_from_wire);
         Ok((as_of > Some(submitted)).then_some(counted))

@@ -68,7 +68,7 @@ pub(super) struct Snapshot {
     pub(super) took: Duration,
     pub(super) count: Count,
     pub(super) reports: WorkerReports,
-    /// Taken for the metrics. It is never fresh, because a caller must see its last submission, unless it is watching.
+    /// Taken for the metrics. It is never fresh, so a caller first waits for a count that has its last submission.
     pub(super) is_background: bool,
 }
 
