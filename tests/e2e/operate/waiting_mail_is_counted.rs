@@ -24,6 +24,8 @@ const TOLERANCE: f64 = 0.05;
 /// At full size: how long after the last submission the count must be right, and for how long it is then watched.
 const SETTLING: Duration = Duration::from_secs(30);
 const WATCHING: Duration = Duration::from_secs(30);
+/// A sample is used for a minute, and the count after that replaces it (ADR 55).
+const NEXT_SAMPLE: Duration = Duration::from_secs(80);
 const INGESTS: [&str; 3] = ["ingest", "ingest-2", "ingest-3"];
 const WAITING: &str = "postrider_queue_waiting";
 /// Each domain, and the labels of its mail.
@@ -104,13 +106,9 @@ async fn a_large_backlog_is_estimated() -> anyhow::Result<()> {
         let large = |number| letter_of(200 << 10, &format!("customer{number}@{domain}"));
         submit_all(&cluster.api(0)?, (0..count).map(large), drop).await?;
     }
-    let submitted = SystemClock.now();
-    let counted = eventually("the next count has ended", PATIENCE, async || {
-        let counted = top(&cluster, Grouping::Domain).await?;
-        let as_of = counted.as_of.as_ref().and_then(api::timestamp_from_wire);
-        Ok((as_of > Some(submitted)).then_some(counted))
-    })
-    .await?;
+    // A sample from the middle of the submissions lacks most of the second domain.
+    sleep(NEXT_SAMPLE).await;
+    let counted = top(&cluster, Grouping::Domain).await?;
     let (total, gmail) =
         (counted.total.clone().unwrap_or_default(), row(&counted, "gmail.example"));
     println!("{} of 3000 in all, {gmail} of 2000 to one domain", total.waiting);
