@@ -6,6 +6,8 @@ pub(crate) mod connection;
 pub(crate) mod dial;
 pub(crate) mod group;
 pub(crate) mod listing;
+pub(crate) mod pull_request;
+pub(crate) mod reader;
 pub(crate) mod recreated;
 pub(crate) mod time;
 pub(crate) mod timeout;

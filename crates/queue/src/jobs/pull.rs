@@ -1,9 +1,4 @@
 //! Pulls jobs in batches, limited by number and size.
-//!
-//! If a stream has replicas, nats-server replicates each delivery before it sends the job. But it
-//! sends the end of the batch without waiting, so the end can arrive before some of the jobs. The
-//! end says how many jobs were *not* delivered. So a pull continues until all others have arrived.
-//! (The client library stops at the end of the batch.)
 
 mod acks;
 pub(crate) mod consumer;
@@ -14,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use async_nats::jetstream;
 use async_nats::jetstream::consumer::pull;
-use async_nats::{Client, StatusCode, Subscriber, jetstream};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use model::{Class, JobId, Timestamp};
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use self::acks::{Delivery, PulledStream};
 use self::consumer::WORKERS;
@@ -29,29 +24,21 @@ use super::publish::ready_batch::{self, Requeuer};
 use super::publish::tickets::{RECALLED, waitlist_in};
 use super::publish::{REPEATED, scheduled_batch};
 use crate::nats::connection::Connection;
+use crate::nats::pull_request::PullRequest;
 use crate::nats::time::timestamp;
 use crate::{
     JobLease, JobLeases, Lane, Publisher, QueueError, Recall, ScheduledBatch, Settings, Stage,
 };
 
-/// How long a pull waits for jobs. A new lease counts from the start of its pull, so this also
-/// limits its initial age.
-const PULL_EXPIRY: Duration = Duration::from_secs(2);
 /// The size limit of one pull.
 const BATCH_BYTES: usize = 8 << 20;
 /// Room for a message's subjects, which nats-server counts in addition to the payload.
 const MESSAGE_OVERHEAD: usize = 4 << 10;
-/// How long to wait for messages in transit. Later ones are redelivered after `ack_wait`.
-const TRANSIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a pull still waits after it has seen a reconnect, because its request may have been sent over the new
 /// connection.
 const RECONNECT_GRACE: Duration = Duration::from_millis(100);
 /// The time from the signal of a new connection until the client's state shows it.
 const STATE_DELAY: Duration = Duration::from_millis(100);
-/// The status text with which nats-server ends a pull if the consumer is deleted.
-const CONSUMER_DELETED: &str = "Consumer Deleted";
-/// The header with the number of requested messages that were not delivered (ADR-13 of NATS).
-const PENDING: &str = "Nats-Pending-Messages";
 
 /// A NATS message that was pulled: a job, or several.
 #[derive(Debug)]
@@ -195,7 +182,7 @@ impl Puller {
         let client = self.publisher.jetstream.client();
         let largest = client.server_info().max_payload + MESSAGE_OVERHEAD;
         let bytes = bytes.clamp(largest, BATCH_BYTES.max(largest));
-        let batch = PullRequest::send(&client, self.stream(), limit, bytes).await?;
+        let batch = PullRequest::send(&client, self.stream(), WORKERS, limit, bytes).await?;
         let jobs = stream::unfold(Some(batch), move |batch| async move {
             let mut batch = batch?;
             match batch.next(self.cut_off(connection)).await {
@@ -318,85 +305,5 @@ impl Puller {
         };
         self.jobs_per_message.record(jobs.len());
         PulledMessage::ReadyBatch(pulled.share(&jobs, requeuer()))
-    }
-}
-
-/// One pull request and its progress.
-struct PullRequest {
-    messages: Subscriber,
-    /// The number of messages requested.
-    limit: usize,
-    /// The number of messages expected: `limit`, until nats-server reports fewer.
-    expected: usize,
-    received: usize,
-    /// When to stop waiting for messages.
-    deadline: Instant,
-    /// Whether the pull ended because the consumer was deleted.
-    consumer_is_gone: bool,
-}
-
-impl PullRequest {
-    async fn send(
-        client: &Client,
-        stream: &str,
-        limit: usize,
-        bytes: usize,
-    ) -> Result<Self, QueueError> {
-        let inbox = client.new_inbox();
-        let messages = client.subscribe(inbox.clone()).await;
-        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{WORKERS}");
-        let expires = PULL_EXPIRY.as_nanos();
-        let request = format!(r#"{{"batch":{limit},"max_bytes":{bytes},"expires":{expires}}}"#);
-        let batch = Self {
-            messages: messages.map_err(QueueError::from_request)?,
-            limit,
-            expected: limit,
-            received: 0,
-            deadline: Instant::now() + PULL_EXPIRY + TRANSIT_TIMEOUT,
-            consumer_is_gone: false,
-        };
-        let sent = client.publish_with_reply(subject, inbox, request.into()).await;
-        sent.map_err(QueueError::from_request)?;
-        Ok(batch)
-    }
-
-    /// The next message. `None` after the last one, after the deadline, or when `cut_off` resolves.
-    async fn next(
-        &mut self,
-        cut_off: impl Future<Output = ()>,
-    ) -> Result<Option<async_nats::Message>, QueueError> {
-        let mut cut_off = std::pin::pin!(cut_off);
-        while self.received < self.expected {
-            let message = tokio::select! {
-                biased;
-                message = self.messages.next() => message,
-                () = sleep_until(self.deadline) => return Ok(None),
-                () = &mut cut_off => return Ok(None),
-            };
-            let Some(message) = message else {
-                return Err(QueueError::from_request("the connection was closed"));
-            };
-            if message.status.is_none_or(|status| status == StatusCode::OK) {
-                self.received += 1;
-                return Ok(Some(message));
-            }
-            self.record_end(&message)?;
-        }
-        Ok(None)
-    }
-
-    /// Reads the status that ends a pull. It is an error unless the pull expired or reached a
-    /// limit.
-    fn record_end(&mut self, end: &async_nats::Message) -> Result<(), QueueError> {
-        let headers = end.headers.as_ref();
-        let pending = headers.and_then(|headers| headers.get(PENDING)?.as_str().parse().ok());
-        let Some(pending) = pending else {
-            let reason = end.description.as_deref().unwrap_or("no reason given");
-            self.consumer_is_gone = reason == CONSUMER_DELETED;
-            return Err(QueueError::from_request(format!("pull ended: {reason}")));
-        };
-        self.expected = self.expected.min(self.limit.saturating_sub(pending));
-        self.deadline = Instant::now() + TRANSIT_TIMEOUT;
-        Ok(())
     }
 }

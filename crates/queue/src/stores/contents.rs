@@ -12,11 +12,12 @@ use async_nats::jetstream;
 use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
 use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy, StorageType};
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
+use futures_util::{Stream, TryStreamExt as _};
 use model::Tenant;
 
 use super::webhooks::OutboxSize;
 use crate::nats::commit::{self, Entry};
+use crate::nats::reader;
 use crate::{QueueError, Settings};
 
 pub(crate) const CONTENT: &str = "CONTENT";
@@ -102,9 +103,7 @@ impl Contents {
         };
         let created = self.jetstream.create_consumer_on_stream(config, CONTENT);
         let consumer: PullConsumer = created.await.map_err(QueueError::from_request)?;
-        let batches = consumer.stream().max_messages_per_batch(PREFETCH);
-        let batches = batches.messages().await.map_err(QueueError::from_request)?;
-        Ok(batches.map(|batch| batch.map(PulledContent).map_err(QueueError::from_request)))
+        Ok(reader::shared(&self.jetstream, &consumer, PREFETCH).map_ok(PulledContent))
     }
 }
 

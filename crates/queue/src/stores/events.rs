@@ -5,12 +5,11 @@ pub(crate) mod losses;
 
 use std::time::Duration;
 
-use async_nats::jetstream::consumer::pull::OrderedConfig;
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, PullConsumer, pull};
 use async_nats::jetstream::stream::Info;
 use async_nats::jetstream::{self, AckKind};
 use bytes::Bytes;
-use futures_util::{FutureExt as _, Stream, StreamExt as _, future, stream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, future, stream};
 use model::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 
@@ -18,7 +17,8 @@ use self::compression::{compress, decompress_events};
 use super::cursor::Cursor;
 use super::streams::{EVENT_SUBJECT, EVENTS};
 use crate::QueueError;
-use crate::nats::recreated::{creation_time, recreated};
+use crate::nats::reader::{self, Messages};
+use crate::nats::recreated::creation_time;
 use crate::nats::time::timestamp;
 
 /// How long a batch waits for more events after its first. Each batch costs a sync, and an
@@ -39,8 +39,8 @@ const MAX_READ_BYTES: usize = 512 << 10;
 /// How many batches a reader of a shared consumer requests at once. Batches that are in flight when
 /// it stops are redelivered after 30 seconds.
 const PREFETCH: usize = 32;
-/// How many batches a reader with its own cursor requests at once.
-const READ_AHEAD: i64 = 16;
+/// How many batches a reader with its own cursor requests at once. Limits the memory that a slow reader uses.
+const READ_AHEAD: usize = 16;
 /// The delay before a failed publish is retried, and before an unapplied batch is redelivered.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Asks nats-server to redeliver a batch.
@@ -172,17 +172,6 @@ pub struct RecordedBatch {
     pub payload: Bytes,
 }
 
-impl RecordedBatch {
-    /// Whether this batch precedes the start position `since`.
-    fn is_before(&self, since: Since) -> bool {
-        match since {
-            Since::Now => false,
-            Since::Time(at) => self.stored_at < at,
-            Since::Cursor(seen) => self.cursor.sequence <= seen.sequence,
-        }
-    }
-}
-
 /// Reads events; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct EventReader {
@@ -289,21 +278,11 @@ impl EventReader {
             Since::Cursor(seen) => after(seen.sequence.min(last)),
             Since::Time(at) => Since::Time(at),
         };
-        let config = OrderedConfig {
-            deliver_policy: deliver_policy(since)?,
-            // Limits the memory that a slow reader uses.
-            max_batch: READ_AHEAD,
-            ..OrderedConfig::default()
-        };
-        let consumer = self
-            .jetstream
-            .create_consumer_on_stream(config, EVENTS)
-            .await
-            .map_err(QueueError::from_request)?;
-        let pending = consumer.cached_info().num_pending;
-        let messages = consumer.messages().await.map_err(QueueError::from_request)?;
+        let start = deliver_policy(since)?;
+        let (messages, pending) =
+            reader::ordered(&self.jetstream, &events, start, READ_AHEAD).await?;
         let batches = messages.map(move |message| {
-            let message = message.map_err(QueueError::from_request)?;
+            let message = message?;
             let info = message.info().map_err(QueueError::from_request)?;
             let (sequence, stored_at) = (info.stream_sequence, timestamp(info.published)?);
             Ok(RecordedBatch {
@@ -312,19 +291,11 @@ impl EventReader {
                 payload: decompress_events(message.message.payload),
             })
         });
-        // If the connection breaks before the first message, the client library restarts at the
-        // oldest message.
-        let is_early = move |batch: &Result<RecordedBatch, QueueError>| {
-            future::ready(batch.as_ref().is_ok_and(|batch| batch.is_before(since)))
-        };
-        let batches = self.clone().without_gaps(batches.skip_while(is_early));
-        let batches = batches.take_until(Box::pin(recreated(
-            self.jetstream.clone(),
-            EVENTS.to_owned(),
-            created_at,
-        )));
-        let end = async { Err(QueueError::from_request("the nats-server has lost its events")) };
-        Ok((batches.chain(stream::once(end)), pending))
+        // For a time in the future, nats-server begins with the next batch.
+        let batches = batches.try_skip_while(move |batch| {
+            future::ok(matches!(since, Since::Time(at) if batch.stored_at < at))
+        });
+        Ok((self.clone().without_gaps(batches), pending))
     }
 
     /// Reads events together with all other processes that use the same `name`. Each batch goes to one of them, and
@@ -343,9 +314,8 @@ impl EventReader {
         let messages = self.shared_consumer(name).await?;
         let mut messages = messages.take_until(Box::pin(stop));
         let mut time = Duration::ZERO;
-        while let Some(first) = messages.next().await {
-            let first = first.map_err(QueueError::from_request)?;
-            let batches = read_more(first, &mut messages, time, self.max_read_bytes).await;
+        while let Some(first) = messages.try_next().await? {
+            let batches = read_more(first, &mut messages, time, self.max_read_bytes).await?;
             time = match total_bytes(&batches) {
                 ..BUSY_READ_BYTES => Duration::ZERO,
                 BUSY_READ_BYTES.. => READ_LINGER,
@@ -358,7 +328,7 @@ impl EventReader {
     }
 
     /// Pulls from the durable consumer `name`, which several processes share.
-    async fn shared_consumer(&self, name: &str) -> Result<pull::Stream, QueueError> {
+    async fn shared_consumer(&self, name: &str) -> Result<Messages, QueueError> {
         let config = pull::Config {
             durable_name: Some(name.to_owned()),
             ack_policy: AckPolicy::Explicit,
@@ -378,8 +348,7 @@ impl EventReader {
         }
         .map_err(QueueError::from_request)?;
         losses::report(&before, consumer.cached_info());
-        let messages = consumer.stream().max_messages_per_batch(PREFETCH);
-        messages.messages().await.map_err(QueueError::from_request)
+        Ok(reader::shared(&self.jetstream, &consumer, PREFETCH))
     }
 }
 
@@ -393,7 +362,7 @@ async fn acknowledge(batches: Vec<jetstream::Message>, is_applied: bool) -> Resu
 }
 
 /// Returns the prefetched batches. Otherwise other readers would get them only after `ack_wait`.
-async fn give_back_unread(mut messages: pull::Stream) -> Result<(), QueueError> {
+async fn give_back_unread(mut messages: Messages) -> Result<(), QueueError> {
     while let Some(Some(Ok(batch))) = messages.next().now_or_never() {
         batch.ack_with(REDELIVER).await.map_err(QueueError::from_request)?;
     }
@@ -402,13 +371,12 @@ async fn give_back_unread(mut messages: pull::Stream) -> Result<(), QueueError> 
 
 /// Returns `first` and the batches that arrive within `time`, decompressed, up to [`MAX_READ_BYTES`].
 /// Beyond that, adds those that have arrived already, up to `max_bytes`.
-/// An error ends the wait and is dropped. If it persists, the next read reports it.
 async fn read_more(
     first: jetstream::Message,
-    messages: &mut (impl Stream<Item = Result<jetstream::Message, pull::MessagesError>> + Unpin),
+    messages: &mut (impl Stream<Item = Result<jetstream::Message, QueueError>> + Unpin),
     time: Duration,
     max_bytes: usize,
-) -> Vec<jetstream::Message> {
+) -> Result<Vec<jetstream::Message>, QueueError> {
     let decompressed = |mut batch: jetstream::Message| {
         batch.message.payload = decompress_events(batch.message.payload);
         batch
@@ -416,16 +384,16 @@ async fn read_more(
     let mut batches = vec![decompressed(first)];
     let until = tokio::time::Instant::now() + time;
     while total_bytes(&batches) < MAX_READ_BYTES
-        && let Ok(Some(Ok(next))) = tokio::time::timeout_at(until, messages.next()).await
+        && let Ok(Some(next)) = tokio::time::timeout_at(until, messages.next()).await
     {
-        batches.push(decompressed(next));
+        batches.push(decompressed(next?));
     }
     while total_bytes(&batches) < max_bytes
-        && let Some(Some(Ok(next))) = messages.next().now_or_never()
+        && let Some(Some(next)) = messages.next().now_or_never()
     {
-        batches.push(decompressed(next));
+        batches.push(decompressed(next?));
     }
-    batches
+    Ok(batches)
 }
 
 fn total_bytes(batches: &[jetstream::Message]) -> usize {

@@ -20,6 +20,7 @@ use model::{Clock as _, MessageId, SystemClock, Timestamp};
 use serde::de::IgnoredAny;
 
 use crate::nats::commit::Entry;
+use crate::nats::reader;
 use crate::nats::time::timestamp;
 use crate::{Publisher, QueueError, Settings};
 
@@ -119,10 +120,9 @@ impl Failures {
         };
         let created = self.jetstream.create_consumer_on_stream(config, FAILURES);
         let consumer: PullConsumer = created.await.map_err(QueueError::from_request)?;
-        let messages = consumer.stream().max_messages_per_batch(PREFETCH);
-        let messages = messages.messages().await.map_err(QueueError::from_request)?;
+        let messages = reader::shared(&self.jetstream, &consumer, PREFETCH);
         Ok(messages.then(|message| async move {
-            let pulled = PulledFailure::new(message.map_err(QueueError::from_request)?)?;
+            let pulled = PulledFailure::new(message?)?;
             tokio::time::sleep(pulled.remaining_delay()).await;
             Ok(pulled)
         }))

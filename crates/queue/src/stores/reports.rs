@@ -17,11 +17,12 @@ use async_nats::jetstream::stream::{
 };
 use async_nats::jetstream::{self, AckKind};
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
+use futures_util::{Stream, TryStreamExt as _};
 use model::client_network;
 use tokio::sync::Mutex;
 
 use crate::nats::commit::Entry;
+use crate::nats::reader;
 use crate::{Publisher, QueueError, Settings};
 
 pub(crate) const REPORTS: &str = "REPORTS";
@@ -211,12 +212,8 @@ impl Reports {
         };
         let created = self.jetstream.create_consumer_on_stream(config, REPORTS);
         let consumer: PullConsumer = created.await.map_err(QueueError::from_request)?;
-        let messages = consumer.stream().max_messages_per_batch(PREFETCH);
-        let messages = messages.messages().await.map_err(QueueError::from_request)?;
-        Ok(messages.map(|message| {
-            let message = message.map_err(QueueError::from_request)?;
-            Ok(PulledReport { message })
-        }))
+        let messages = reader::shared(&self.jetstream, &consumer, PREFETCH);
+        Ok(messages.map_ok(|message| PulledReport { message }))
     }
 }
 

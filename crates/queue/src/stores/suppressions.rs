@@ -11,7 +11,6 @@ use async_nats::HeaderMap;
 use async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE;
 use async_nats::jetstream;
 use async_nats::jetstream::consumer::DeliverPolicy;
-use async_nats::jetstream::consumer::pull::OrderedConfig;
 use async_nats::jetstream::stream::{DirectGetErrorKind, Stream};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -20,7 +19,8 @@ use model::ShardId;
 use super::streams::SUPPRESSIONS;
 use crate::nats::commit::{self, Entry};
 use crate::nats::group::{Committed, Group};
-use crate::nats::recreated::{creation_time, recreated};
+use crate::nats::reader;
+use crate::nats::recreated::creation_time;
 use crate::nats::timeout::with_timeout;
 use crate::{ChangeError, QueueError};
 
@@ -32,7 +32,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// busy disk can stall for seconds.
 const FAILURES_BEFORE_WARNING: u32 = 2;
 /// How many shards a process requests at once.
-const READ_AHEAD: i64 = 256;
+const READ_AHEAD: usize = 256;
 /// The prefix of the subjects of shards.
 const SHARD: &str = "sup.";
 
@@ -166,31 +166,20 @@ async fn read(
         on_update(SuppressionUpdate::Reset);
         *position = ReadPosition { created_at: Some(created_at), sequence: 0 };
     }
-    let config = OrderedConfig {
-        deliver_policy: DeliverPolicy::ByStartSequence { start_sequence: position.sequence + 1 },
-        max_batch: READ_AHEAD,
-        ..OrderedConfig::default()
-    };
-    let consumer = stream.create_consumer(config).await;
-    let consumer = consumer.map_err(QueueError::from_request)?;
+    let start = DeliverPolicy::ByStartSequence { start_sequence: position.sequence + 1 };
+    let (mut messages, pending) = reader::ordered(jetstream, info, start, READ_AHEAD).await?;
     // Check the sequence too. Once, after a restart, the pending count never reached 0.
     let is_at_end = |pending: u64, sequence: u64| pending == 0 || sequence >= last;
-    let mut is_current = is_at_end(consumer.cached_info().num_pending, position.sequence);
+    let mut is_current = is_at_end(pending, position.sequence);
     if is_current {
         on_update(SuppressionUpdate::CaughtUp);
     }
-    let messages = consumer.messages().await.map_err(QueueError::from_request)?;
-    let is_gone = recreated(jetstream.clone(), SUPPRESSIONS.to_owned(), created_at);
-    let mut messages = messages.take_until(Box::pin(is_gone));
     loop {
         let next = match is_current {
             true => messages.next().await,
             false => with_timeout(READ_TIMEOUT, messages.next()).await?,
         };
-        let Some(message) = next else {
-            return Err(QueueError::from_request("the nats-server has lost the suppression list"));
-        };
-        let message = message.map_err(QueueError::from_request)?;
+        let Some(message) = next.transpose()? else { return Ok(()) };
         let info = message.info().map_err(QueueError::from_request)?;
         let (sequence, pending) = (info.stream_sequence, info.pending);
         if let Some(id) = message.subject.strip_prefix(SHARD).and_then(ShardId::parse) {
