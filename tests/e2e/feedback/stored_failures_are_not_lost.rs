@@ -38,6 +38,7 @@ async fn stored_failures_are_not_lost() -> anyhow::Result<()> {
     let config = pull::Config { ack_wait: Duration::from_secs(2), ..pull::Config::default() };
     let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
     let consumer = jetstream.create_consumer_on_stream(config, "FAILURES").await?;
+    #[expect(clippy::disallowed_methods, reason = "a few messages on one thread cannot stall it")]
     let mut pulled = consumer.messages().await?;
     let mut next = async || {
         let message = tokio::time::timeout(PATIENCE, pulled.try_next()).await??;

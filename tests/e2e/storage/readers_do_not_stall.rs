@@ -7,7 +7,7 @@ use async_nats::jetstream;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use queue::{EventReader, Queue, QueueError, RecordedBatch, Since};
-use tests::{Cluster, Setup};
+use tests::{Cluster, Setup, eventually};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
 
@@ -57,6 +57,21 @@ async fn a_reader_outlives_its_consumer() -> anyhow::Result<()> {
         events.delete_consumer(&consumer.name).await?;
     }
     expect(&mut batches, BATCHES / 2..BATCHES).await?;
+    cluster.finish().await
+}
+
+/// Otherwise one tenant's short watches could use up the stream's consumers, and no reader could begin.
+#[tokio::test]
+async fn a_reader_leaves_no_consumer() -> anyhow::Result<()> {
+    let (cluster, jetstream, reader) = with_batches().await?;
+    for _ in 0..ROUNDS {
+        expect(&mut reader.tail(BEGINNING).await?.boxed(), 0..1).await?;
+    }
+    eventually("the consumers are deleted before they expire", TIME_LIMIT / 2, async || {
+        let events = jetstream.get_stream("EVENTS").await?;
+        Ok((events.cached_info().state.consumer_count < ROUNDS / 2).then_some(()))
+    })
+    .await?;
     cluster.finish().await
 }
 

@@ -1,4 +1,4 @@
-//! Identifies the connection and the nats-server process that delivered a job.
+//! Identifies the connection and the nats-server process that delivered a job or another message.
 //!
 //! While there is no connection, the client library keeps what it should send, and sends it over
 //! the next connection. By then a server may have lost what it had not synced, and may have given
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::QueueError;
 
-/// How often to check for a connection while there is none.
+/// How often to check whether a connection has come or gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a request waits for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -170,6 +170,13 @@ impl Connections {
             if let Some(connection) = self.current() {
                 return connection;
             }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Resolves when `connection` is closed.
+    pub(crate) async fn closed(&self, connection: Connection) {
+        while self.current() == Some(connection) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

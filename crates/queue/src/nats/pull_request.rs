@@ -13,10 +13,12 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::QueueError;
 
+/// No limit on the bytes of a pull.
+pub(crate) const ANY_SIZE: usize = 0;
 /// How long a pull waits for messages. A new job lease counts from the start of its pull, so this also
 /// limits its initial age.
 const PULL_EXPIRY: Duration = Duration::from_secs(2);
-/// How long to wait for messages in transit. Later ones are redelivered after `ack_wait`.
+/// How long to wait for messages in transit.
 const TRANSIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The status text with which nats-server ends a pull if the consumer is deleted.
 const CONSUMER_DELETED: &str = "Consumer Deleted";
@@ -38,7 +40,7 @@ pub(crate) struct PullRequest {
 }
 
 impl PullRequest {
-    /// Asks for up to `limit` messages, with up to `bytes` bytes together. 0 bytes: of any size.
+    /// Asks for up to `limit` messages, with up to `bytes` bytes together.
     pub(crate) async fn send(
         client: &Client,
         stream: &str,
@@ -87,6 +89,11 @@ impl PullRequest {
             self.record_end(&message)?;
         }
         Ok(None)
+    }
+
+    /// Gives the next message its own time in transit, for large messages on a slow network.
+    pub(crate) fn extend_deadline(&mut self) {
+        self.deadline = self.deadline.max(Instant::now() + TRANSIT_TIMEOUT);
     }
 
     /// Whether every message that nats-server has sent for this request has arrived.

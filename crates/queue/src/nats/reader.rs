@@ -4,97 +4,91 @@
 
 use std::time::Duration;
 
+use async_nats::Client;
 use async_nats::jetstream::consumer::pull::OrderedConfig;
-use async_nats::jetstream::consumer::{self, DeliverPolicy, PullConsumer};
+use async_nats::jetstream::consumer::{DeliverPolicy, PullConsumer};
 use async_nats::jetstream::context::ConsumerInfoErrorKind;
 use async_nats::jetstream::stream::Info;
 use async_nats::jetstream::{Context, Message};
-use backon::{ConstantBuilder, Retryable as _};
+use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use tokio::time::sleep;
+use uuid::Uuid;
 
 use super::connection::{Connection, Connections};
-use super::pull_request::PullRequest;
+use super::pull_request::{ANY_SIZE, PullRequest};
 use super::recreated::creation_time;
+use super::timeout::with_timeout;
 use crate::QueueError;
 
-/// The pause after a pull that failed, and how often a waiting reader checks its connection.
-const PAUSE: Duration = Duration::from_millis(250);
-/// The tries to resume after a pull that failed. Together they outlast an election.
-const RETRIES: ConstantBuilder =
-    ConstantBuilder::new().with_delay(Duration::from_secs(1)).with_max_times(10);
+/// The delay after a failure grows by this much with each one in a row.
+const RESUME_DELAY: Duration = Duration::from_millis(250);
+/// The caller gets the error after this many failures in a row. Their delays outlast an election.
+const MAX_FAILURES: u32 = 10;
+/// A shared reader fails after this long without a connection, so that its caller can check what it has missed.
+const MAX_OUTAGE: Duration = Duration::from_secs(30);
 
-/// Ends only after an error. Waits while there is no connection.
+/// Resumes after reconnects and elections. Ends only after an error.
 pub(crate) type Messages = BoxStream<'static, Result<Message, QueueError>>;
 
-/// Reads from a durable consumer that processes share, `batch` messages at once. Fails if the consumer is gone.
-pub(crate) fn shared(jetstream: &Context, consumer: &PullConsumer, batch: usize) -> Messages {
-    Reader::start(jetstream, consumer.cached_info().clone(), batch, None)
+/// Reads from a durable consumer that processes share, up to `limit` messages at once. Fails if the consumer is gone.
+pub(crate) fn shared(jetstream: &Context, consumer: &PullConsumer, limit: usize) -> Messages {
+    let info = consumer.cached_info();
+    Reader::start(jetstream, &info.stream_name, Consumer::Shared(info.name.clone()), limit)
 }
 
-/// Reads every message of `stream` from `start` in order, `batch` at once. Also returns how many are stored now. Fails
-/// if the stream has lost messages that were read, because it will use their sequences again.
+/// Reads every message of `stream` from `start` in order, up to `limit` at once. Also returns how many are stored now.
+/// Fails if it finds the stream recreated, or shorter than what was read.
 pub(crate) async fn ordered(
     jetstream: &Context,
     stream: &Info,
     start: DeliverPolicy,
-    batch: usize,
+    limit: usize,
 ) -> Result<(Messages, u64), QueueError> {
-    let consumer = own_consumer(jetstream, &stream.config.name, start).await?;
-    let pending = consumer.num_pending;
-    let position = Position { created_at: creation_time(stream), next: start, deliveries: 0 };
-    Ok((Reader::start(jetstream, consumer, batch, Some(position)), pending))
-}
-
-/// A consumer without acknowledgements. nats-server removes it after 30 seconds without a pull.
-async fn own_consumer(
-    jetstream: &Context,
-    stream: &str,
-    deliver_policy: DeliverPolicy,
-) -> Result<consumer::Info, QueueError> {
-    let config = OrderedConfig { deliver_policy, ..OrderedConfig::default() };
-    let created = jetstream.create_consumer_on_stream(config, stream).await;
-    Ok(created.map_err(QueueError::from_request)?.cached_info().clone())
+    let (own, pending) = OwnConsumer::create(jetstream, stream, start).await?;
+    Ok((
+        Reader::start(jetstream, &stream.config.name, Consumer::Own(Box::new(own)), limit),
+        pending,
+    ))
 }
 
 struct Reader {
     jetstream: Context,
     connections: Connections,
-    consumer: consumer::Info,
-    batch: usize,
+    stream: String,
+    consumer: Consumer,
+    limit: usize,
     /// The open request, and the connection over which it was sent.
     request: Option<(PullRequest, Connection)>,
-    /// `None` if the consumer is shared. nats-server then redelivers what did not arrive.
-    position: Option<Position>,
+    /// The failures since the last message or complete pull.
+    failures: u32,
 }
 
-/// How far an ordered reader has come.
-#[derive(Clone, Copy)]
-struct Position {
-    /// When the stream was created, in Unix milliseconds.
-    created_at: i64,
-    /// Where a new consumer would begin.
-    next: DeliverPolicy,
-    /// The messages received from the current consumer.
-    deliveries: u64,
+enum Consumer {
+    /// Its name. nats-server redelivers what did not arrive.
+    Shared(String),
+    /// It is replaced if something may not have arrived.
+    Own(Box<OwnConsumer>),
 }
 
 impl Reader {
-    fn start(
-        jetstream: &Context,
-        consumer: consumer::Info,
-        batch: usize,
-        position: Option<Position>,
-    ) -> Messages {
-        let (jetstream, connections) = (jetstream.clone(), Connections::of(jetstream.client()));
-        let reader = Self { jetstream, connections, consumer, batch, request: None, position };
+    fn start(jetstream: &Context, stream: &str, consumer: Consumer, limit: usize) -> Messages {
+        let reader = Self {
+            jetstream: jetstream.clone(),
+            connections: Connections::of(jetstream.client()),
+            stream: stream.to_owned(),
+            consumer,
+            limit,
+            request: None,
+            failures: 0,
+        };
         let messages = stream::try_unfold(reader, |mut reader| async {
             loop {
                 match reader.next().await {
                     Ok(message) => return Ok(Some((message, reader))),
-                    Err(error) => tracing::debug!(%error, "pull interrupted, resuming"),
+                    Err(error) => reader.resume(error).await?,
                 }
-                reader.resume().await?;
             }
         });
         messages.boxed()
@@ -107,68 +101,117 @@ impl Reader {
                 Some(open) => open,
                 None => self.pull().await?,
             };
-            if let Some(message) = request.next(self.cut_off(connection)).await? {
+            if let Some(message) = request.next(self.connections.closed(connection)).await? {
                 let message = Message { message, context: self.jetstream.clone() };
-                if let Some(position) = &mut self.position {
-                    position.advance(&message)?;
+                if let Consumer::Own(own) = &mut self.consumer {
+                    own.advance(&message)?;
                 }
-                self.request = Some((request, connection));
+                request.extend_deadline();
+                (self.request, self.failures) = (Some((request, connection)), 0);
                 return Ok(message);
             }
             if !request.is_complete() {
                 return Err(QueueError::TimedOut("the pull did not end in time".into()));
             }
+            self.failures = 0;
         }
     }
 
     async fn pull(&self) -> Result<(PullRequest, Connection), QueueError> {
-        // A caller that only collects what has arrived, to give it back at shutdown, must not ask for more.
+        // At shutdown, callers give back what has arrived. They poll with `now_or_never`, which stops here.
         tokio::task::yield_now().await;
-        let (client, connection) = (self.jetstream.client(), self.connections.wait().await);
-        let consumer::Info { stream_name, name, .. } = &self.consumer;
-        Ok((PullRequest::send(&client, stream_name, name, self.batch, 0).await?, connection))
+        let (client, connection) = (self.jetstream.client(), self.connection().await?);
+        let name = match &self.consumer {
+            Consumer::Shared(name) => name,
+            Consumer::Own(own) => &own.name,
+        };
+        Ok((
+            PullRequest::send(&client, &self.stream, name, self.limit, ANY_SIZE).await?,
+            connection,
+        ))
     }
 
-    /// Resolves when `connection` is closed.
-    async fn cut_off(&self, connection: Connection) {
-        while self.connections.current() == Some(connection) {
-            sleep(PAUSE).await;
+    async fn connection(&self) -> Result<Connection, QueueError> {
+        match self.consumer {
+            Consumer::Shared(_) => with_timeout(MAX_OUTAGE, self.connections.wait()).await,
+            Consumer::Own(_) => Ok(self.connections.wait().await),
         }
     }
 
-    async fn resume(&mut self) -> Result<(), QueueError> {
-        sleep(PAUSE).await;
-        let Some(consumer) = (|| self.find_consumer()).retry(RETRIES).await? else {
-            let stream = &self.consumer.stream_name;
-            return Err(QueueError::from_request(format!(
-                "the nats-server has lost data of {stream}"
-            )));
-        };
-        self.consumer = consumer;
-        self.position = self.position.map(|position| Position { deliveries: 0, ..position });
-        Ok(())
+    /// Prepares the next pull after `error`, or gives up.
+    async fn resume(&mut self, mut error: QueueError) -> Result<(), QueueError> {
+        while self.failures < MAX_FAILURES {
+            tracing::debug!(stream = self.stream, %error, "pull interrupted, resuming");
+            self.failures += 1;
+            sleep(RESUME_DELAY * self.failures).await;
+            self.connection().await?;
+            match self.try_resume().await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {
+                    let lost =
+                        format!("the nats-server has lost data or a consumer of {}", self.stream);
+                    return Err(QueueError::from_request(lost));
+                }
+                Err(again) => error = again,
+            }
+        }
+        Err(error)
     }
 
-    /// The consumer to go on with: the shared one, or a new one at the position. `None` if either no longer exists.
-    async fn find_consumer(&self) -> Result<Option<consumer::Info>, QueueError> {
-        self.connections.wait().await;
-        let consumer::Info { stream_name, name, .. } = &self.consumer;
-        let stream = self.jetstream.get_stream(stream_name).await;
+    /// Checks a shared consumer, or replaces an own one. Returns whether the reader's position still exists.
+    async fn try_resume(&mut self) -> Result<bool, QueueError> {
+        let stream = self.jetstream.get_stream(&self.stream).await;
         let stream = stream.map_err(QueueError::from_request)?;
-        match self.position {
-            Some(position) if position.is_in(stream.cached_info()) => {
-                own_consumer(&self.jetstream, stream_name, position.next).await.map(Some)
-            }
-            Some(_) => Ok(None),
-            None => match stream.consumer_info(name).await {
-                Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => Ok(None),
-                found => found.map(Some).map_err(QueueError::from_request),
+        match &mut self.consumer {
+            Consumer::Shared(name) => match stream.consumer_info(name).await {
+                Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => Ok(false),
+                found => found.map(|_| true).map_err(QueueError::from_request),
             },
+            Consumer::Own(own) if own.can_continue_in(stream.cached_info()) => {
+                (**own, _) =
+                    OwnConsumer::create(&self.jetstream, stream.cached_info(), own.next).await?;
+                Ok(true)
+            }
+            Consumer::Own(_) => Ok(false),
         }
     }
 }
 
-impl Position {
+/// The consumer of one reader, without acknowledgements. It is deleted on drop, because a stream has a limit of
+/// consumers. nats-server also deletes it after 30 seconds without a pull.
+struct OwnConsumer {
+    client: Client,
+    stream: String,
+    name: String,
+    /// When the stream was created, in Unix milliseconds.
+    created_at: i64,
+    /// Where its replacement would begin.
+    next: DeliverPolicy,
+    deliveries: u64,
+}
+
+impl OwnConsumer {
+    /// Also returns the number of messages from `start`.
+    async fn create(
+        jetstream: &Context,
+        stream: &Info,
+        start: DeliverPolicy,
+    ) -> Result<(Self, u64), QueueError> {
+        // It exists before the request, so that a cancelled call deletes the consumer, too.
+        let own = Self {
+            client: jetstream.client(),
+            stream: stream.config.name.clone(),
+            name: Uuid::now_v7().to_string(),
+            created_at: creation_time(stream),
+            next: start,
+            deliveries: 0,
+        };
+        let name = Some(own.name.clone());
+        let config = OrderedConfig { name, deliver_policy: start, ..OrderedConfig::default() };
+        let created = jetstream.create_consumer_on_stream(config, &own.stream).await;
+        Ok((own, created.map_err(QueueError::from_request)?.cached_info().num_pending))
+    }
+
     /// Moves past `message`. Fails if one before it has not arrived.
     fn advance(&mut self, message: &Message) -> Result<(), QueueError> {
         let info = message.info().map_err(QueueError::from_request)?;
@@ -181,9 +224,17 @@ impl Position {
     }
 
     /// Whether `stream` is still the one that was read, and reaches this far.
-    fn is_in(self, stream: &Info) -> bool {
+    fn can_continue_in(&self, stream: &Info) -> bool {
         let is_beyond_end = matches!(self.next, DeliverPolicy::ByStartSequence { start_sequence }
             if start_sequence > stream.state.last_sequence + 1);
         creation_time(stream) == self.created_at && !is_beyond_end
+    }
+}
+
+impl Drop for OwnConsumer {
+    fn drop(&mut self) {
+        let subject = format!("$JS.API.CONSUMER.DELETE.{}.{}", self.stream, self.name);
+        // If the client's buffer is full, the consumer expires.
+        let _ = self.client.publish(subject, Bytes::new()).now_or_never();
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_nats::jetstream;
 use async_nats::jetstream::stream::Info;
 
-/// How often a reader checks whether its stream was recreated.
+/// How often the watch of a bucket checks whether its stream was recreated.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// When the stream was created, in Unix milliseconds. Seconds are too coarse: a stream can be

@@ -36,6 +36,8 @@ const IN_FLIGHT: usize = 4;
 const READ_LINGER: Duration = Duration::from_millis(500);
 const BUSY_READ_BYTES: usize = 16 << 10;
 const MAX_READ_BYTES: usize = 512 << 10;
+/// How long a reader that is behind waits for a batch that is stored already.
+const CATCH_UP_LINGER: Duration = Duration::from_millis(50);
 /// How many batches a reader of a shared consumer requests at once. Batches that are in flight when
 /// it stops are redelivered after 30 seconds.
 const PREFETCH: usize = 32;
@@ -370,7 +372,7 @@ async fn give_back_unread(mut messages: Messages) -> Result<(), QueueError> {
 }
 
 /// Returns `first` and the batches that arrive within `time`, decompressed, up to [`MAX_READ_BYTES`].
-/// Beyond that, adds those that have arrived already, up to `max_bytes`.
+/// Beyond that, adds those that are stored already, up to `max_bytes`. After an error, all are left to redelivery.
 async fn read_more(
     first: jetstream::Message,
     messages: &mut (impl Stream<Item = Result<jetstream::Message, QueueError>> + Unpin),
@@ -388,9 +390,10 @@ async fn read_more(
     {
         batches.push(decompressed(next?));
     }
-    while total_bytes(&batches) < max_bytes
-        && let Some(Some(next)) = messages.next().now_or_never()
-    {
+    while total_bytes(&batches) < max_bytes {
+        let pending = batches.last().and_then(|last| Some(last.info().ok()?.pending));
+        let time = if pending > Some(0) { CATCH_UP_LINGER } else { Duration::ZERO };
+        let Ok(Some(next)) = tokio::time::timeout(time, messages.next()).await else { break };
         batches.push(decompressed(next?));
     }
     Ok(batches)

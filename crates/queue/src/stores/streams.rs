@@ -18,6 +18,8 @@ use crate::{BucketName, Lane, LaneMap, Retention, Settings, SetupError, Stage};
 pub(crate) const EVENTS: &str = "EVENTS";
 /// The subject events are published on: one shard until there is a reason for more.
 pub(crate) const EVENT_SUBJECT: &str = "ev.0";
+/// Each watch of a client is a reader. The default of nats-server is 1,000.
+const MAX_EVENT_READERS: i32 = 10_000;
 /// The bucket of cancelled jobs.
 pub(crate) const CANCELLED: &str = "cancelled";
 /// The longest lifetime of a session.
@@ -187,6 +189,7 @@ fn event_stream(settings: &Settings) -> Config {
         discard: DiscardPolicy::Old,
         max_bytes: i64::try_from(settings.event_bytes.0).unwrap_or(i64::MAX),
         max_age: settings.event_age,
+        max_consumers: MAX_EVENT_READERS,
         storage: StorageType::File,
         num_replicas: settings.replicas,
         allow_direct: true,

@@ -179,7 +179,7 @@ async fn read(
             true => messages.next().await,
             false => with_timeout(READ_TIMEOUT, messages.next()).await?,
         };
-        let Some(message) = next.transpose()? else { return Ok(()) };
+        let message = next.ok_or_else(|| QueueError::from_request("the reader has ended"))??;
         let info = message.info().map_err(QueueError::from_request)?;
         let (sequence, pending) = (info.stream_sequence, info.pending);
         if let Some(id) = message.subject.strip_prefix(SHARD).and_then(ShardId::parse) {
