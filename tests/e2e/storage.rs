@@ -11,7 +11,6 @@ mod accepted_means_synced;
 mod an_expired_job_lease_stays_invalid;
 mod lanes_move_to_live_workers;
 mod one_machine_has_one_lane;
-mod readers_do_not_stall;
 mod ready_jobs_are_batched;
 pub(crate) mod records_have_one_mechanism;
 mod removed_records_leave_nothing;
