@@ -109,9 +109,10 @@ impl Session {
 
     /// The key that the session acts as in `tenant`, or else in the person's first tenant.
     pub fn known_key(&self, tenant: Option<&str>) -> Option<KnownKey> {
-        match self.is_operator() {
-            true => Some(KnownKey::Admin(self.name.clone())),
-            false => self.key(tenant, &[]).ok().map(KnownKey::Tenant),
+        if self.is_operator() {
+            Some(KnownKey::Admin(self.name.clone()))
+        } else {
+            self.key(tenant, &[]).ok().map(KnownKey::Tenant)
         }
     }
 

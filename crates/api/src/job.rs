@@ -43,10 +43,7 @@ pub enum DecodeError {
 impl DecodeError {
     /// Refuses a schema version that is newer than `readable`.
     pub(crate) fn check_version(version: u32, readable: u32) -> Result<(), Self> {
-        match version > readable {
-            true => Err(Self::TooNew { version, readable }),
-            false => Ok(()),
-        }
+        if version > readable { Err(Self::TooNew { version, readable }) } else { Ok(()) }
     }
 }
 
@@ -228,10 +225,7 @@ pub(crate) fn exactly<const N: usize>(
 /// it. `size` is the length of the bytes that `wire` was decoded from.
 fn check_supported(wire: &internal::Job, size: usize) -> Result<(), DecodeError> {
     DecodeError::check_version(wire.version, JOB_VERSION)?;
-    match wire.encoded_len() < size {
-        true => Err(DecodeError::UnknownField),
-        false => Ok(()),
-    }
+    if wire.encoded_len() < size { Err(DecodeError::UnknownField) } else { Ok(()) }
 }
 
 fn dsn_to_wire(dsn: &Dsn) -> Option<internal::Dsn> {

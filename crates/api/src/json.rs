@@ -229,9 +229,10 @@ fn find_field(
     found.ok_or_else(|| {
         let known = input_fields(message);
         let known: Vec<&str> = known.iter().map(FieldDescriptor::name).collect();
-        let remedy = match known.is_empty() {
-            true => "remove it".to_owned(),
-            false => format!("use one of: {}", known.join(", ")),
+        let remedy = if known.is_empty() {
+            "remove it".to_owned()
+        } else {
+            format!("use one of: {}", known.join(", "))
         };
         JsonError::new(format!("unknown field \"{name:.64}\"; {remedy}"))
     })

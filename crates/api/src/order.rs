@@ -54,10 +54,7 @@ fn decode(bytes: Bytes) -> Result<Order, DecodeError> {
         selection: selection(wire.selection.unwrap_or_default())?,
         at: time(&wire.at).ok_or(Field("at"))?,
         until: time(&wire.until).ok_or(Field("until"))?,
-        issuer: match wire.by_tenant {
-            true => Issuer::Tenant,
-            false => Issuer::Administrator,
-        },
+        issuer: if wire.by_tenant { Issuer::Tenant } else { Issuer::Administrator },
         by: wire.by,
         reason: wire.reason,
         hold: wire.hold.map(|wire| hold(wire).ok_or(Field("hold"))).transpose()?,
@@ -82,10 +79,7 @@ fn hold(wire: internal::Hold) -> Option<Hold> {
     Some(Hold {
         after: timestamp_from_wire(&wire.after?)?,
         last: timestamp_from_wire(&wire.last?)?,
-        cohorts: match wire.holds_others {
-            true => Cohorts::Except(cohorts),
-            false => Cohorts::Only(cohorts),
-        },
+        cohorts: if wire.holds_others { Cohorts::Except(cohorts) } else { Cohorts::Only(cohorts) },
         spared: spared.iter().copied().map(JobId::from_bytes).collect(),
         sample_one_in: wire.sample_one_in,
     })

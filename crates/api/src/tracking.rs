@@ -8,9 +8,10 @@ use crate::{DecodeError, v1};
 
 /// Converts a tenant's tracking settings to the wire.
 pub fn tracking_to_wire(settings: &TrackingSettings) -> v1::TrackingSettings {
-    let mode = match settings.is_individual {
-        true => v1::TrackingMode::Individual,
-        false => v1::TrackingMode::Anonymous,
+    let mode = if settings.is_individual {
+        v1::TrackingMode::Individual
+    } else {
+        v1::TrackingMode::Anonymous
     };
     let exempt_hosts = settings.exempt_hosts.iter().map(ToString::to_string);
     v1::TrackingSettings {

@@ -121,11 +121,10 @@ fn batch(mut messages: Vec<SubmitRequest>, key: Option<&str>) -> SubmitBatchRequ
 fn cancel(id: String) -> Call {
     let request = CancelRequest { id: id.clone(), tenant: String::new() };
     Call::of("/postrider.v1.Messages/Cancel", request, move |cancelled: CancelResponse| {
-        match cancelled.cancelling_job_ids.is_empty() {
-            true => {
-                Err(Error::invalid("id", "this email no longer waits: it was sent or cancelled"))
-            }
-            false => Ok(Answer::json(&json!({ "object": "email", "id": id }))),
+        if cancelled.cancelling_job_ids.is_empty() {
+            Err(Error::invalid("id", "this email no longer waits: it was sent or cancelled"))
+        } else {
+            Ok(Answer::json(&json!({ "object": "email", "id": id })))
         }
     })
 }

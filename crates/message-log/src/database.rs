@@ -53,9 +53,10 @@ impl Database {
         let url = url.replace("sslmode=verify-ca", "sslmode=require");
         let mut config = parse(&url)?;
         let uses_tls = config.get_ssl_mode() == SslMode::Require || ca_file.is_some();
-        let (mode, roots) = match uses_tls {
-            true => (SslMode::Require, ca_file.map_or_else(|| Ok(authorities()), roots)?),
-            false => (SslMode::Disable, RootCertStore::empty()),
+        let (mode, roots) = if uses_tls {
+            (SslMode::Require, ca_file.map_or_else(|| Ok(authorities()), roots)?)
+        } else {
+            (SslMode::Disable, RootCertStore::empty())
         };
         config.ssl_mode(mode).application_name("postrider");
         config.keepalives_idle(SILENCE).tcp_user_timeout(SILENCE);

@@ -277,13 +277,12 @@ fn add_subject(all: &mut Conditions, part: &str) {
         [letter, upper_case(letter), upper_case(lower)].into_iter().chain(final_sigma)
     });
     let others: BTreeSet<char> = forms.filter(|it| !it.is_ascii() && *it != folded(*it)).collect();
-    let subject = match others.is_empty() {
-        true => "subject".to_owned(),
-        false => {
-            let from = all.parameter(String::from_iter(&others));
-            let to = all.parameter(String::from_iter(others.into_iter().map(folded)));
-            format!("translate(subject, {from}, {to})")
-        }
+    let subject = if others.is_empty() {
+        "subject".to_owned()
+    } else {
+        let from = all.parameter(String::from_iter(&others));
+        let to = all.parameter(String::from_iter(others.into_iter().map(folded)));
+        format!("translate(subject, {from}, {to})")
     };
     let part = String::from_iter(part.chars().map(folded));
     all.add_text(&format!("strpos(lower({subject}), ?) > 0"), Some(&part));

@@ -142,9 +142,12 @@ impl Statistics {
     /// Widens the time range to whole hours, or to whole days before `hourly_since`.
     fn rounded(&self, hourly_since: Timestamp) -> Self {
         let zone = self.zone.clone().unwrap_or(TimeZone::UTC);
-        let start = |time: Timestamp| match time < hourly_since {
-            true => same_date_in_utc(storable(time), &zone),
-            false => start_of(time, HOUR),
+        let start = |time: Timestamp| {
+            if time < hourly_since {
+                same_date_in_utc(storable(time), &zone)
+            } else {
+                start_of(time, HOUR)
+            }
         };
         let last = storable(self.until) - SignedDuration::from_micros(1);
         let step = if last < hourly_since { DAY } else { HOUR };

@@ -15,10 +15,7 @@ const MAX_BYTES: usize = 1024;
 /// `text` without NUL, which PostgreSQL refuses, and cut off after [`MAX_BYTES`].
 pub(crate) fn clean(text: &str) -> Cow<'_, str> {
     let text = &text[..text.floor_char_boundary(MAX_BYTES)];
-    match text.contains('\0') {
-        true => Cow::Owned(text.replace('\0', " ")),
-        false => Cow::Borrowed(text),
-    }
+    if text.contains('\0') { Cow::Owned(text.replace('\0', " ")) } else { Cow::Borrowed(text) }
 }
 
 /// Like [`clean`], in place.

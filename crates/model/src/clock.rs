@@ -65,10 +65,7 @@ fn without_jump(corrected: Timestamp) -> Timestamp {
         NOT_CORRECTED => return corrected,
         origin => shifted(Timestamp::UNIX_EPOCH, SignedDuration::from_millis(origin) + monotonic()),
     };
-    match steady.duration_until(corrected).abs() < MIN_JUMP {
-        true => corrected,
-        false => steady,
-    }
+    if steady.duration_until(corrected).abs() < MIN_JUMP { corrected } else { steady }
 }
 
 /// The time since the first call, by a clock that cannot be set.

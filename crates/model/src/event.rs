@@ -236,9 +236,10 @@ impl Event {
     /// a fourth part, because a worker may later suppress the same job before its first attempt.
     pub fn id(&self) -> String {
         let (job, attempt, kind) = (self.job_id, self.attempt, self.kind.as_str());
-        match self.at_submission {
-            true => format!("{job}:{attempt}:{kind}:submission"),
-            false => format!("{job}:{attempt}:{kind}"),
+        if self.at_submission {
+            format!("{job}:{attempt}:{kind}:submission")
+        } else {
+            format!("{job}:{attempt}:{kind}")
         }
     }
 

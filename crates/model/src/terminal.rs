@@ -68,10 +68,7 @@ fn is_unsafe(c: char) -> bool {
 /// spreadsheet from running one as a formula.
 pub fn spreadsheet_cell(text: &str) -> String {
     let text = escape_line(text);
-    match text.trim_start().starts_with(['=', '+', '-', '@']) {
-        true => format!("'{text}"),
-        false => text,
-    }
+    if text.trim_start().starts_with(['=', '+', '-', '@']) { format!("'{text}") } else { text }
 }
 
 #[cfg(test)]

@@ -71,9 +71,10 @@ impl QueueError {
     pub(crate) fn from_request(error: impl Into<Cause>) -> Self {
         let error = error.into();
         let first: &(dyn Error + 'static) = &*error;
-        match std::iter::successors(Some(first), |&cause| cause.source()).any(is_timeout) {
-            true => Self::TimedOut(error),
-            false => Self::Refused(error),
+        if std::iter::successors(Some(first), |&cause| cause.source()).any(is_timeout) {
+            Self::TimedOut(error)
+        } else {
+            Self::Refused(error)
         }
     }
 }

@@ -202,11 +202,12 @@ impl View {
             if let Some(key) = key {
                 event.recipient_key = key;
             }
-            match api::is_of_removed_tenant(&event, |tenant, at| {
+            if api::is_of_removed_tenant(&event, |tenant, at| {
                 forgotten.directory.was_removed_since(tenant, at)
             }) {
-                true => events.of_removed_tenants.push(event),
-                false => events.current.push(event),
+                events.of_removed_tenants.push(event)
+            } else {
+                events.current.push(event)
             }
         }
         events

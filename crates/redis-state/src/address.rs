@@ -84,9 +84,12 @@ fn sentinels(scheme: &str, rest: &str) -> Result<Kind, HistoryError> {
     if name.is_empty() || path.contains('?') || hosts.split(',').any(str::is_empty) {
         return Err(HistoryError::SentinelAddress);
     }
-    let sentinels = hosts.split(',').map(|host| match host.contains(':') && !host.ends_with(']') {
-        true => server(&format!("{scheme}://{sentinel_login}{host}")),
-        false => server(&format!("{scheme}://{sentinel_login}{host}:{SENTINEL_PORT}")),
+    let sentinels = hosts.split(',').map(|host| {
+        if host.contains(':') && !host.ends_with(']') {
+            server(&format!("{scheme}://{sentinel_login}{host}"))
+        } else {
+            server(&format!("{scheme}://{sentinel_login}{host}:{SENTINEL_PORT}"))
+        }
     });
     let login = server(&format!("{scheme}://{login}primary/{database}"))?.redis_settings().clone();
     let mut primary = SentinelNodeConnectionInfo::default().set_redis_connection_info(login);

@@ -76,10 +76,13 @@ impl History {
             return Ok(Claim::Fresh);
         };
         Ok(match KeyUse::decode(&earlier) {
-            Some((used, is_done)) if used.fingerprint == wanted.fingerprint => match is_done {
-                true => Claim::Done(used.day),
-                false => Claim::Unfinished(used.day),
-            },
+            Some((used, is_done)) if used.fingerprint == wanted.fingerprint => {
+                if is_done {
+                    Claim::Done(used.day)
+                } else {
+                    Claim::Unfinished(used.day)
+                }
+            }
             _ => Claim::Conflict,
         })
     }

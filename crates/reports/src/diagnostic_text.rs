@@ -23,10 +23,7 @@ pub(crate) fn about(address: &str, text: &str) -> Vec<String> {
         Some(words[0].to_owned()),
         Some(words[1].to_owned()),
         Some(section.to_owned()),
-        Some(match section.is_empty() {
-            true => text.to_owned(),
-            false => without_others(address, text),
-        }),
+        Some(if section.is_empty() { text.to_owned() } else { without_others(address, text) }),
     ];
     let mut said: Vec<String> =
         said.into_iter().flatten().map(|said| one_line(cut(said.trim()))).collect();
@@ -74,9 +71,10 @@ fn mentioned(address: &str, text: &str) -> Option<usize> {
     let at = text.find(address)?;
     let start_of_line = |at: usize| text[..at].rfind('\n').map_or(0, |end| end + 1);
     let line = start_of_line(at);
-    Some(match is_alias(&text[line..at]) {
-        true => start_of_line(line.saturating_sub(1)),
-        false => at + address.len(),
+    Some(if is_alias(&text[line..at]) {
+        start_of_line(line.saturating_sub(1))
+    } else {
+        at + address.len()
     })
 }
 

@@ -97,9 +97,10 @@ impl Parts {
         for part in &message.parts {
             self.add(part);
         }
-        match message.text_body.is_empty() {
-            true => preamble.to_owned(),
-            false => format!("{preamble}{}", text_of(&message)),
+        if message.text_body.is_empty() {
+            preamble.to_owned()
+        } else {
+            format!("{preamble}{}", text_of(&message))
         }
     }
 

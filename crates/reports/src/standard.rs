@@ -22,9 +22,10 @@ pub(crate) fn read(parts: &Parts) -> Option<Kind> {
             recipients.push(found);
         }
     }
-    Some(match recipients.is_empty() {
-        true => crate::free_form::read(parts).unwrap_or(Kind::Unread(Unread::NoRecipient)),
-        false => Kind::Delivery(recipients),
+    Some(if recipients.is_empty() {
+        crate::free_form::read(parts).unwrap_or(Kind::Unread(Unread::NoRecipient))
+    } else {
+        Kind::Delivery(recipients)
     })
 }
 

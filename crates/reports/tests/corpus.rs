@@ -72,10 +72,7 @@ fn judge(recipient: &Recipient, classifier: &Classifier) -> Judged {
 fn is_right(row: &Value, found: &[Judged]) -> bool {
     let mut addresses = names(row, "recipient", "accept_recipients").into_iter();
     let is = |address: &str| found.iter().find(|found| found.address.eq_ignore_ascii_case(address));
-    let found = match row["recipient"].is_null() {
-        true => found.first(),
-        false => addresses.find_map(is),
-    };
+    let found = if row["recipient"].is_null() { found.first() } else { addresses.find_map(is) };
     let Some(found) = found else {
         return false;
     };

@@ -29,10 +29,7 @@ impl Standing {
         }
         codes.sort_unstable();
         codes.dedup();
-        match codes.is_empty() {
-            true => Self::Clean,
-            false => Self::Listed(codes),
-        }
+        if codes.is_empty() { Self::Clean } else { Self::Listed(codes) }
     }
 }
 

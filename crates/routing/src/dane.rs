@@ -70,9 +70,10 @@ impl Routing {
             return Ok((None, found.ttl));
         };
         let exchangers: Vec<Mx> = records.iter().filter_map(Mx::of).collect();
-        let route = match exchangers.is_empty() {
-            true => self.signed_implicit(domain.to_owned(), &found.name).await?,
-            false => self.explicit(domain.to_owned(), exchangers)?,
+        let route = if exchangers.is_empty() {
+            self.signed_implicit(domain.to_owned(), &found.name).await?
+        } else {
+            self.explicit(domain.to_owned(), exchangers)?
         };
         let mut next_hop = vec![domain.to_owned(), host_name(&found.name)];
         next_hop.dedup();

@@ -281,9 +281,10 @@ impl Server {
         limit: Duration,
     ) -> Result<Answer, NetError> {
         let avoids_edns = self.avoids_edns.load(Ordering::Relaxed);
-        let (first, second) = match avoids_edns {
-            false => (&self.resolver, &self.without_edns),
-            true => (&self.without_edns, &self.resolver),
+        let (first, second) = if avoids_edns {
+            (&self.without_edns, &self.resolver)
+        } else {
+            (&self.resolver, &self.without_edns)
         };
         let is_answer = |result: &Result<Answer, NetError>| match result {
             Ok(_) | Err(NetError::Dns(DnsError::NoRecordsFound(_))) => true,
@@ -363,10 +364,7 @@ pub(crate) fn host_name(name: &Name) -> String {
 
 /// `name` for a message.
 pub(crate) fn shown(name: &Name) -> String {
-    match name.is_root() {
-        true => "the root zone".to_owned(),
-        false => host_name(name),
-    }
+    if name.is_root() { "the root zone".to_owned() } else { host_name(name) }
 }
 
 fn name_server(address: &SocketAddr) -> NameServerConfig {

@@ -234,10 +234,7 @@ impl Dnssec {
             signers.iter().any(names)
         };
         let (zone, keys_ttl) = self.zone(&self.client, name, is_named).await?;
-        let cut = match zone.has_short_key() {
-            true => Cut::Unsigned,
-            false => Cut::Signed(Arc::new(zone)),
-        };
+        let cut = if zone.has_short_key() { Cut::Unsigned } else { Cut::Signed(Arc::new(zone)) };
         Ok((cut, ttl.min(keys_ttl)))
     }
 
@@ -303,8 +300,5 @@ fn anchors(text: &str) -> Result<BTreeMap<Name, TrustAnchors>, String> {
             keys.insert(record.data().public_key());
         }
     }
-    match anchors.is_empty() {
-        true => Err("there is no record".to_owned()),
-        false => Ok(anchors),
-    }
+    if anchors.is_empty() { Err("there is no record".to_owned()) } else { Ok(anchors) }
 }

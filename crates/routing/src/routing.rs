@@ -200,18 +200,12 @@ fn both_families(
         // Cache the result even if the AAAA query failed, so that it is not repeated for each
         // connection.
         (Lookup::Found { records, ttl }, ipv6) => {
-            let ttl = match ipv6.is_answered() {
-                true => ttl,
-                false => ttl.min(MAX_NEGATIVE_TTL),
-            };
+            let ttl = if ipv6.is_answered() { ttl } else { ttl.min(MAX_NEGATIVE_TTL) };
             Resolved::new(Ok(alternating(records, vec![])), ttl)
         }
         // IPv6 may not work from here, so retry a failed A query soon.
         (ipv4, Lookup::Found { records, ttl }) => {
-            let ttl = match ipv4.is_answered() {
-                true => ttl,
-                false => Duration::ZERO,
-            };
+            let ttl = if ipv4.is_answered() { ttl } else { Duration::ZERO };
             Resolved::new(Ok(alternating(vec![], records)), ttl)
         }
         (Lookup::Failed(source), _) | (_, Lookup::Failed(source)) => {

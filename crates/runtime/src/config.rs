@@ -127,10 +127,7 @@ fn keep_readable<Raw: DeserializeOwned>(
 }
 
 fn refuse(faults: Vec<Fault>) -> Result<(), ConfigError> {
-    match faults.is_empty() {
-        true => Ok(()),
-        false => Err(ConfigError::Invalid(faults)),
-    }
+    if faults.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(faults)) }
 }
 
 /// Refuses misspelt environment variables, such as `POSTRIDER_NATS__REPLICAS`. `keys` lists all

@@ -29,10 +29,7 @@ pub enum Readiness {
 impl Readiness {
     /// `Ready` if `condition` holds, and otherwise `NotReady` with `reason`.
     pub fn ready_if(condition: bool, reason: &str) -> Self {
-        match condition {
-            true => Self::Ready,
-            false => Self::NotReady(reason.to_owned()),
-        }
+        if condition { Self::Ready } else { Self::NotReady(reason.to_owned()) }
     }
 }
 

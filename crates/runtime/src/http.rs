@@ -164,9 +164,10 @@ fn make_room(open: &mut Vec<Connection>, max_connections: usize) -> bool {
     }
     let stages: Vec<Stage> = open.iter().map(|one| *one.stage.borrow()).collect();
     let count = |stage| stages.iter().filter(|found| **found == stage).count();
-    let crowded = match count(Stage::Silent) >= count(Stage::Transferring) {
-        true => Stage::Silent,
-        false => Stage::Transferring,
+    let crowded = if count(Stage::Silent) >= count(Stage::Transferring) {
+        Stage::Silent
+    } else {
+        Stage::Transferring
     };
     let oldest = stages.iter().position(|stage| *stage == crowded);
     let Some(oldest) = oldest.filter(|at| open[*at].accepted_at.elapsed() >= MIN_AGE) else {

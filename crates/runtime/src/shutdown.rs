@@ -41,10 +41,8 @@ pub async fn on_signal(shutdown: &Shutdown) -> std::io::Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut quit = signal(SignalKind::quit())?;
     // `nohup` has its programs ignore SIGHUP, so that they outlive the terminal.
-    let mut hang_up = match is_ignored(SignalKind::hangup()) {
-        true => None,
-        false => Some(signal(SignalKind::hangup())?),
-    };
+    let mut hang_up =
+        if is_ignored(SignalKind::hangup()) { None } else { Some(signal(SignalKind::hangup())?) };
     let closed = async {
         match &mut hang_up {
             Some(hang_up) => hang_up.recv().await,

@@ -52,10 +52,7 @@ fn status(health: &Health) -> String {
         Readiness::NotReady(reason) => Some(format!("{service}: {}", reason.replace('\n', " "))),
     });
     let problems: Vec<String> = problems.collect();
-    match problems.is_empty() {
-        true => "ready".to_owned(),
-        false => problems.join("; "),
-    }
+    if problems.is_empty() { "ready".to_owned() } else { problems.join("; ") }
 }
 
 #[cfg(test)]

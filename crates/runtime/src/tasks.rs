@@ -115,9 +115,10 @@ impl Tasks {
     where
         F: Future<Output = anyhow::Result<()>> + Send + 'static,
     {
-        let running = match doomed::is_doomed(name) {
-            true => self.spawn(name, doomed::panic()),
-            false => self.spawn(name, future),
+        let running = if doomed::is_doomed(name) {
+            self.spawn(name, doomed::panic())
+        } else {
+            self.spawn(name, future)
         };
         let this = self.clone();
         self.spawn("supervisor", async move {

@@ -81,10 +81,7 @@ const FORM_FEED: u8 = 0x0c;
 
 /// Simple canonicalisation changes nothing (RFC 6376 section 3.4), so receivers cannot disagree.
 fn relaxed_unless(is_odd: bool) -> Canonicalization {
-    match is_odd {
-        true => Canonicalization::Simple,
-        false => Canonicalization::Relaxed,
-    }
+    if is_odd { Canonicalization::Simple } else { Canonicalization::Relaxed }
 }
 
 /// Whether `body` ends in lines of only white space. Relaxed canonicalisation ignores them (RFC

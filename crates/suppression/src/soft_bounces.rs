@@ -25,10 +25,7 @@ pub(crate) fn count(counted: &mut SoftBounces, event: &RecipientEvent, rules: &R
     let last = counted.bounces.last().map(|bounce| bounce.at);
     let latest = last.map_or(event.at, |last| last.max(event.at));
     settle(counted, latest);
-    let ended_at = match by_report {
-        true => counted.arrived_at,
-        false => counted.delivered_at,
-    };
+    let ended_at = if by_report { counted.arrived_at } else { counted.delivered_at };
     let mut bounces = counted.bounces.iter();
     if bounces.any(|known| known.event_id == event.id) || Some(event.at) <= ended_at {
         return false;

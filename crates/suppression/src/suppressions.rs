@@ -62,10 +62,7 @@ pub struct Suppressed {
 impl fmt::Display for Suppressed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "suppressed since {}: {}", self.since, self.reason)?;
-        match self.is_whole_domain {
-            true => f.write_str(", for the whole domain"),
-            false => Ok(()),
-        }
+        if self.is_whole_domain { f.write_str(", for the whole domain") } else { Ok(()) }
     }
 }
 

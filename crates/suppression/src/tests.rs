@@ -101,10 +101,7 @@ fn check(events: &[(&str, RecipientEvent)], expected: Expect) {
             Some(format!("{mail} ({reason})"))
         });
         let stopped: Vec<String> = stopped.collect();
-        let stopped = match stopped.is_empty() {
-            true => "nothing".to_owned(),
-            false => stopped.join(", "),
-        };
+        let stopped = if stopped.is_empty() { "nothing".to_owned() } else { stopped.join(", ") };
         table.push_str(&format!("{name}: {stopped}\n"));
     }
     expected.assert_eq(&table);

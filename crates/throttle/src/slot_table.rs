@@ -278,10 +278,13 @@ impl SlotTable {
         let Some(entry) = self.slots.get_mut(&id) else {
             return false;
         };
-        let has_room = |address: &Address| match *address == entry.address {
-            // One more connection is for Redis to grant, which counts those of all workers.
-            true => !entry.is_vacated,
-            false => held(address) + self.aside.at(address) < limit as usize,
+        let has_room = |address: &Address| {
+            if *address == entry.address {
+                // One more connection is for Redis to grant, which counts those of all workers.
+                !entry.is_vacated
+            } else {
+                held(address) + self.aside.at(address) < limit as usize
+            }
         };
         let waiters = self.slot_waiters.values_mut();
         let candidates: Vec<_> = waiters

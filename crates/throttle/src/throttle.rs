@@ -225,11 +225,11 @@ impl Throttle {
                 gate.use_share_for(&share, time).map_err(SlotDenial::MaybeGranted)?;
             }
             Ok(Decision::ConnectionsInUse { wait }) => {
-                return match self.inner.limits_slots_locally()
-                    && open_locally(Duration::ZERO).is_ok()
+                return if self.inner.limits_slots_locally() && open_locally(Duration::ZERO).is_ok()
                 {
-                    true => Ok(()),
-                    false => Err(SlotDenial::NotGranted(Wait::for_connection(wait))),
+                    Ok(())
+                } else {
+                    Err(SlotDenial::NotGranted(Wait::for_connection(wait)))
                 };
             }
             Ok(Decision::SlowExchanger) => {
@@ -367,10 +367,8 @@ impl Inner {
         }
         let workers = self.workers();
         // If Redis has never answered, assume that all workers use the path.
-        let path_use = match self.epoch().is_empty() {
-            true => PathUse::Among(workers),
-            false => gate.path_use(),
-        };
+        let path_use =
+            if self.epoch().is_empty() { PathUse::Among(workers) } else { gate.path_use() };
         limits.share(workers, path_use)
     }
 

@@ -141,10 +141,12 @@ impl Rewriter {
                 break;
             }
             let (value, quote) = (&html[anchor.href.clone()], quote(html, anchor));
-            let edit = match varies(&anchor.href) {
-                _ if says_unsubscribe(&html[anchor.content..]) => None,
-                true => Some(Edit::Later { quote }),
-                false => self.link(value, quote, charset, PLACEHOLDER).map(Edit::Write),
+            let edit = if says_unsubscribe(&html[anchor.content..]) {
+                None
+            } else if varies(&anchor.href) {
+                Some(Edit::Later { quote })
+            } else {
+                self.link(value, quote, charset, PLACEHOLDER).map(Edit::Write)
             };
             if let Some(edit) = edit {
                 edits.push((anchor.href.clone(), edit));

@@ -132,9 +132,12 @@ impl<'a> Cursor<'a> {
         let html = self.html;
         if is_any(name, links) {
             let (mut href, mut is_exempt) = (None, false);
-            self.attributes(|name, value| match is(name, "href") {
-                true => drop(href.get_or_insert(value)),
-                false => is_exempt |= exempts(name, &html[value]),
+            self.attributes(|name, value| {
+                if is(name, "href") {
+                    href.get_or_insert(value);
+                } else {
+                    is_exempt |= exempts(name, &html[value]);
+                }
             })?;
             return Some(href.map(|href| Anchor {
                 href,

@@ -116,10 +116,7 @@ fn mail(args: &LoadArgs) -> anyhow::Result<Mail> {
         mail = mail.with_content(content.into());
     }
     let mail = mail.planned(plan(args)?);
-    Ok(match args.without_keys {
-        true => mail,
-        false => mail.keyed(MessageId::fresh().to_string()),
-    })
+    Ok(if args.without_keys { mail } else { mail.keyed(MessageId::fresh().to_string()) })
 }
 
 /// The response to one message, and its latency.

@@ -64,10 +64,7 @@ pub fn print_stderr_unescaped(text: impl Display) {
 /// The one time format of text output: RFC 3339 in `zone`, such as "2026-01-31T13:00:00+01:00" or "2026-01-31T12:00:00Z".
 pub fn time_in(time: Option<&prost_types::Timestamp>, zone: &TimeZone) -> Option<String> {
     let local = api::timestamp_from_wire(time?)?.to_zoned(zone.clone());
-    let format = match local.offset().is_zero() {
-        true => "%FT%TZ",
-        false => "%FT%T%:z",
-    };
+    let format = if local.offset().is_zero() { "%FT%TZ" } else { "%FT%T%:z" };
     Some(local.strftime(format).to_string())
 }
 

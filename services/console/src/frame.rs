@@ -99,21 +99,23 @@ fn menu(visit: &Visit, section: &str) -> Menu {
         let is_allowed = scope.map_or(visit.caller.is_admin, |scope| visit.may(scope));
         let counter = Html::all((path == "/").then(|| problems::counter(visit)));
         let label = html!("{}{}{}", icon, name, counter);
-        is_allowed.then(|| match path == section {
-            true => html!(r#"<a href="{}" aria-current="page">{}</a>"#, visit.url(path), label),
-            false => link(visit.url(path), label),
+        is_allowed.then(|| {
+            if path == section {
+                html!(r#"<a href="{}" aria-current="page">{}</a>"#, visit.url(path), label)
+            } else {
+                link(visit.url(path), label)
+            }
         })
     };
     let groups =
         MENU.map(|(name, entries)| (name, Vec::from_iter(entries.iter().filter_map(entry))));
     let switch = |tenant: &String| link(Url::new(section).with("tenant", tenant), tenant);
     let mut tenants: Vec<Html> = visit.tenants.iter().map(switch).collect();
-    let (tenant, kind_of_key) = match visit.caller.is_admin {
-        true => {
-            tenants.push(link(visit.url("/tenants"), "All tenants…"));
-            (&visit.tenant, "Admin key")
-        }
-        false => (&visit.caller.tenant, "API key"),
+    let (tenant, kind_of_key) = if visit.caller.is_admin {
+        tenants.push(link(visit.url("/tenants"), "All tenants…"));
+        (&visit.tenant, "Admin key")
+    } else {
+        (&visit.caller.tenant, "API key")
     };
     let role = match visit.caller.role() {
         Role::Unspecified => kind_of_key,

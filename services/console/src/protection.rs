@@ -22,13 +22,12 @@ const FIELDS: [(&str, &str); 6] = [
 
 /// The middleware around all routes.
 pub(crate) async fn protect(request: Request, next: Next) -> Response {
-    let mut response = match request.method().is_safe() || is_same_origin(request.headers()) {
-        true => next.run(request).await,
-        false => {
-            let problem = "This form was not sent from a page of the console. Nothing was changed. \
+    let mut response = if request.method().is_safe() || is_same_origin(request.headers()) {
+        next.run(request).await
+    } else {
+        let problem = "This form was not sent from a page of the console. Nothing was changed. \
                            If it was, the proxy must use TLS, or pass on the header field Host with its port.";
-            (StatusCode::FORBIDDEN, problem).into_response()
-        }
+        (StatusCode::FORBIDDEN, problem).into_response()
     };
     for (name, value) in FIELDS {
         let field = response.headers_mut().entry(name);

@@ -29,9 +29,10 @@ pub(crate) const FILTERS: [(&str, &str); 15] = [
 
 /// One filter as it is typed.
 pub(crate) fn term(name: &str, value: &str) -> String {
-    match value.is_empty() || value.contains(|c: char| c.is_whitespace() || c == '"') {
-        true => format!("{name}:\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"")),
-        false => format!("{name}:{value}"),
+    if value.is_empty() || value.contains(|c: char| c.is_whitespace() || c == '"') {
+        format!("{name}:\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
+    } else {
+        format!("{name}:{value}")
     }
 }
 
@@ -124,9 +125,10 @@ fn parse(text: &str, calendar: &Calendar<'_>) -> Result<SearchRequest, Status> {
                 let label = subject.split_off(subject.len() - plain_before).concat();
                 let has_name = !label.is_empty()
                     || !(request.recipient.is_empty() || request.recipient.contains('@'));
-                match has_name && !label.eq_ignore_ascii_case("message-id:") {
-                    true => request.recipient = address(&word),
-                    false => request.header_message_id = word,
+                if has_name && !label.eq_ignore_ascii_case("message-id:") {
+                    request.recipient = address(&word);
+                } else {
+                    request.header_message_id = word;
                 }
             }
             _ if word.contains('@') && word.len() > 1 && !word.contains(' ') => {
@@ -141,9 +143,10 @@ fn parse(text: &str, calendar: &Calendar<'_>) -> Result<SearchRequest, Status> {
     }
     // Among plain words, quotes belong to the subject.
     let is_plain = request == SearchRequest::default() && !names_subject(text);
-    request.subject = match is_plain && text.trim_start().find('"').is_some_and(|at| at > 0) {
-        true => Vec::from_iter(text.split_whitespace()).join(" "),
-        false => subject.join(" "),
+    request.subject = if is_plain && text.trim_start().find('"').is_some_and(|at| at > 0) {
+        Vec::from_iter(text.split_whitespace()).join(" ")
+    } else {
+        subject.join(" ")
     };
     Ok(request)
 }

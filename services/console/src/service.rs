@@ -85,12 +85,11 @@ impl Console {
     /// A URL that logs one browser in with `key`, once. If the console listens on more than loopback, it is the URL of
     /// the login page instead.
     pub fn login_link(&self, key: &str) -> String {
-        match self.address.ip().is_loopback() {
-            true => {
-                let token = self.app.sessions.invite(key);
-                format!("http://{}/login/{token}", self.address)
-            }
-            false => format!("http://{}/login", self.address),
+        if self.address.ip().is_loopback() {
+            let token = self.app.sessions.invite(key);
+            format!("http://{}/login/{token}", self.address)
+        } else {
+            format!("http://{}/login", self.address)
         }
     }
 

@@ -90,10 +90,12 @@ impl Visit {
         let api = Client::new(&app.channel, &key, browser)?.in_tenant(named.map(String::as_str));
         let asked = WhoAmIRequest { session: session_id.clone() };
         let caller = api.identity().who_am_i(asked).await?.into_inner();
-        let tenants = match caller.is_admin {
-            true => first_tenants(&api).await?,
-            false if caller.tenants.len() > 1 => caller.tenants.clone(),
-            false => Vec::new(),
+        let tenants = if caller.is_admin {
+            first_tenants(&api).await?
+        } else if caller.tenants.len() > 1 {
+            caller.tenants.clone()
+        } else {
+            Vec::new()
         };
         let problems = problems(&api, &caller).await;
         let path = request.uri().path().to_owned();
@@ -167,17 +169,19 @@ impl Visit {
 
     /// The URL of a page. It names the tenant if there is a choice, so that two tabs can show two tenants.
     pub(crate) fn url(&self, path: &str) -> Url {
-        match self.caller.is_admin || !self.tenants.is_empty() {
-            true => Url::new(path).with_some("tenant", &self.tenant),
-            false => Url::new(path),
+        if self.caller.is_admin || !self.tenants.is_empty() {
+            Url::new(path).with_some("tenant", &self.tenant)
+        } else {
+            Url::new(path)
         }
     }
 
     /// The URL of a page of `tenant`, which for an admin key can be another than that of this visit.
     pub(crate) fn url_of(&self, tenant: &str, path: &str) -> Url {
-        match self.caller.is_admin && !tenant.is_empty() {
-            true => Url::new(path).with("tenant", tenant),
-            false => self.url(path),
+        if self.caller.is_admin && !tenant.is_empty() {
+            Url::new(path).with("tenant", tenant)
+        } else {
+            self.url(path)
         }
     }
 

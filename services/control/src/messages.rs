@@ -105,11 +105,13 @@ impl Messages for MessagesService {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchStream>, Status> {
         let WatchRequest { kinds, tenant, .. } = request.get_ref();
         let caller = Caller::of(&request);
-        let tenant = match is_about_sources(kinds, &caller, tenant) {
-            true => caller.check_admin().map(|()| None)?,
+        let tenant = if is_about_sources(kinds, &caller, tenant) {
+            caller.check_admin().map(|()| None)?
+        } else if *kinds == [i32::from(api::v1::EventKind::Audit)] {
             // An admin key may follow the audit trail of all tenants.
-            false if *kinds == [i32::from(api::v1::EventKind::Audit)] => caller.tenant(tenant)?,
-            false => Some(caller.one_tenant(tenant)?),
+            caller.tenant(tenant)?
+        } else {
+            Some(caller.one_tenant(tenant)?)
         };
         let request = request.into_inner();
         let until_now = request.until_now;
@@ -120,10 +122,8 @@ impl Messages for MessagesService {
                            nats.event_bytes, or a nats-server that lost its data); begin with start.since, which returns the remaining events";
             return Err(status(Code::OutOfRange, "CURSOR_TOO_OLD", problem));
         }
-        let batches = match until_now {
-            true => self.feed.recorded(since).await,
-            false => self.feed.tail(since).await,
-        };
+        let batches =
+            if until_now { self.feed.recorded(since).await } else { self.feed.tail(since).await };
         let batches = batches.map_err(|error| interrupted(&error))?;
         let events = batches
             .map(move |batch| filter.select(batch))
@@ -254,15 +254,16 @@ pub(crate) fn message_id(id: &str) -> Result<MessageId, Status> {
 
 /// Explains what an id is, and where to get one.
 fn not_an_id(text: &str) -> String {
-    let (problem, remedy) = match text.contains('@') {
-        true => (
+    let (problem, remedy) = if text.contains('@') {
+        (
             "is an email address, not an id",
             "to find the ids for a recipient, use postrider log --to ADDRESS, or postrider events --since 1h",
-        ),
-        false => (
+        )
+    } else {
+        (
             "is not an id",
             "the API, `postrider send` and the SMTP reply \"queued as\" return one for each message",
-        ),
+        )
     };
     let text = quoted(text);
     format!("{text} {problem}. Ids look like 0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f; {remedy}")

@@ -141,10 +141,13 @@ impl Operations for OperationsService {
         let doubt = found.as_ref().and_then(|found| found.doubt(selection));
         let warning = match doubt {
             Some(doubt) => doubt,
-            None => match self.orders.selects_nothing(selection, providers()).await {
-                true => NO_MAIL.to_owned(),
-                false => String::new(),
-            },
+            None => {
+                if self.orders.selects_nothing(selection, providers()).await {
+                    NO_MAIL.to_owned()
+                } else {
+                    String::new()
+                }
+            }
         };
         Ok(Response::new(Suspension { warning, ..suspension(&order) }))
     }

@@ -66,9 +66,10 @@ impl Reputation for ReputationService {
         let (position, now) = (self.guard.position(), self.orders.clock.now());
         let (tenants, next_page_token) = self.tenant_page(only.as_ref(), &request, now).await?;
         let counted_at = position.as_ref().map(|position| position.stored_at);
-        let sources = match only.is_none() && request.page_token.is_empty() {
-            true => self.sources(&position.unwrap_or_default(), now).await?,
-            false => Vec::new(),
+        let sources = if only.is_none() && request.page_token.is_empty() {
+            self.sources(&position.unwrap_or_default(), now).await?
+        } else {
+            Vec::new()
         };
         let list = self.checker.problems.list();
         let stopped = list.current.iter().filter(|problem| problem.kind == GUARD_STOPPED.name);
@@ -103,10 +104,7 @@ impl Reputation for ReputationService {
         if let Some(tenant) = &tenant {
             self.tenants.check_exists(tenant)?;
         }
-        let edit = |stored| match request.merge {
-            true => policy::merged(given, stored),
-            false => given,
-        };
+        let edit = |stored| if request.merge { policy::merged(given, stored) } else { given };
         let settings = self.guard.set_policy(tenant.as_ref(), edit).await?;
         let tenant = tenant.as_ref().map_or("", |tenant| tenant.as_str());
         tracing::info!(tenant, ?settings, "policy of the guard set");

@@ -148,9 +148,12 @@ impl Webhooks for Endpoints {
         let since = since
             .as_ref()
             .map_or(Err("is missing; give the time of the first event".to_owned()), read_time);
-        let since = since.and_then(|since| match since < self.tenants.clock.now() {
-            true => Ok(since),
-            false => Err("is in the future; give an earlier time".to_owned()),
+        let since = since.and_then(|since| {
+            if since < self.tenants.clock.now() {
+                Ok(since)
+            } else {
+                Err("is in the future; give an earlier time".to_owned())
+            }
         });
         let since = since.map_err(|problem| invalid("since", problem))?;
         let replay = self.start_replay(found, since).await?.replay;

@@ -48,9 +48,10 @@ pub(crate) struct ActiveJob {
 impl ActiveJob {
     /// The current custody. It rises if the job lease may have become shared.
     pub(crate) fn custody(&self) -> Custody {
-        match self.lease.may_be_shared() {
-            true => self.initial_custody.max(Custody::MayBeElsewhere),
-            false => self.initial_custody,
+        if self.lease.may_be_shared() {
+            self.initial_custody.max(Custody::MayBeElsewhere)
+        } else {
+            self.initial_custody
         }
     }
 

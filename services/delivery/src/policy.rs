@@ -123,9 +123,10 @@ impl Policies {
             return None;
         }
         let exemption = self.exemptions.get(job.destination().as_str());
-        match exemption.is_some_and(|record| record.value.is_ok()) {
-            true => Some(Published::Exempt),
-            false => job.tls_optional.then_some(Published::Optional),
+        if exemption.is_some_and(|record| record.value.is_ok()) {
+            Some(Published::Exempt)
+        } else {
+            job.tls_optional.then_some(Published::Optional)
         }
     }
 
@@ -135,9 +136,10 @@ impl Policies {
         let domain = job.destination();
         match self.dane.route(job).await {
             Ok(Signed::Route(route)) => {
-                placement.route = match self.may_be_named_after(domain, &route) {
-                    true => Arc::new(route.accepting_domain()),
-                    false => route,
+                placement.route = if self.may_be_named_after(domain, &route) {
+                    Arc::new(route.accepting_domain())
+                } else {
+                    route
                 };
                 Ok(None)
             }
@@ -145,9 +147,10 @@ impl Policies {
             Ok(Signed::Unknown(error)) => Ok(Some(error)),
             Err(error) => {
                 // The job has a route, perhaps from an internal zone. So it waits, and the operator can exempt it.
-                let error = match error.permanence() == Permanence::Hard {
-                    true => disputed(domain, format!("by the signed records, {error}")),
-                    false => error,
+                let error = if error.permanence() == Permanence::Hard {
+                    disputed(domain, format!("by the signed records, {error}"))
+                } else {
+                    error
                 };
                 Err(forbidden(placement, PolicyName::Dane, BounceClass::Dns, error.to_string()))
             }

@@ -40,9 +40,10 @@ fn outages(pools: &Pools) -> impl Iterator<Item = Problem> {
         let way = outlet.connector.relay().map_or("source", |_| "relay");
         let summary = sentence(&format!("The {way} {name} does not work: {fault}"));
         let problem = kinds::SOURCE_DOWN.about(name, summary).since(since);
-        Some(match pools.has_substitute(name) {
-            true => problem,
-            false => problem.critical().effect("The mail of its pool waits."),
+        Some(if pools.has_substitute(name) {
+            problem
+        } else {
+            problem.critical().effect("The mail of its pool waits.")
         })
     })
 }

@@ -108,9 +108,10 @@ impl ContentWriter {
         self.log.keep_content(tenant, &kept).await?;
         let forgotten = messages.iter().filter(|it| is_forgotten(it));
         let forgotten: Vec<_> = forgotten.map(|content| content.message).collect();
-        match forgotten.is_empty() {
-            true => Ok(()),
-            false => self.log.delete_content(tenant, &forgotten).await,
+        if forgotten.is_empty() {
+            Ok(())
+        } else {
+            self.log.delete_content(tenant, &forgotten).await
         }
     }
 }

@@ -49,10 +49,13 @@ impl Addressees {
         }
         let name = address.local().to_ascii_lowercase();
         let domain = address.domain();
-        match *domain == self.host || (self.is_return_path)(domain) {
-            true if ROLE_MAILBOXES.contains(&name.as_str()) => Ok(Addressee::Person),
-            true if name == UNSUBSCRIBE => Ok(Addressee::Unsubscribe),
-            true | false => Err(Invalid::NoToken),
+        let is_ours = *domain == self.host || (self.is_return_path)(domain);
+        if is_ours && ROLE_MAILBOXES.contains(&name.as_str()) {
+            Ok(Addressee::Person)
+        } else if is_ours && name == UNSUBSCRIBE {
+            Ok(Addressee::Unsubscribe)
+        } else {
+            Err(Invalid::NoToken)
         }
     }
 

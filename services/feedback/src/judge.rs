@@ -103,9 +103,10 @@ impl Judge {
         let mut texts = candidates.all();
         let list = texts.find_map(|text| token.list_in(text, &self.addressees.keys));
         // A request from the web page has no SMTP client.
-        let how = match report.client.is_empty() {
-            true => "asked for on the web page",
-            false => "asked for by mail",
+        let how = if report.client.is_empty() {
+            "asked for on the web page"
+        } else {
+            "asked for by mail"
         };
         Conclusion::Event(Box::new(Finding {
             list,

@@ -94,9 +94,10 @@ impl Feedback {
         let listener = TcpListener::bind(config.listen).await;
         let listener =
             listener.with_context(|| format!("listen on feedback.listen {}", config.listen))?;
-        let web = match config.unsubscribe_url.is_some() || config.tracking_url.is_some() {
-            true => Some(bind_web(config.unsubscribe_listen).await?),
-            false => None,
+        let web = if config.unsubscribe_url.is_some() || config.tracking_url.is_some() {
+            Some(bind_web(config.unsubscribe_listen).await?)
+        } else {
+            None
         };
         Ok(Self { config, deps, listener, web, pages: Pages::default() })
     }

@@ -130,9 +130,10 @@ impl Acceptor {
         let untracked = self.track(&mut draft, &origin).await;
         let draft = Arc::new(draft);
         let screened = self.screen(&draft, earlier).await;
-        let stored = match screened.needs_jobs() {
-            true => self.store(&draft, &screened, earlier).await,
-            false => answers(screened.with_jobs(Vec::new()), tenant),
+        let stored = if screened.needs_jobs() {
+            self.store(&draft, &screened, earlier).await
+        } else {
+            answers(screened.with_jobs(Vec::new()), tenant)
         };
         self.quotas.refund_refused(charge, &stored).await;
         let recipients = stored?;
@@ -248,10 +249,10 @@ impl Acceptor {
         request: SubmitRequest,
         work: impl FnOnce(SubmitRequest) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        match request.encoded_len() >= LARGE_REQUEST || request.personalizations.len() > FEW_COPIES
-        {
-            true => self.memory.compute(tenant, move || work(request)).await?,
-            false => work(request),
+        if request.encoded_len() >= LARGE_REQUEST || request.personalizations.len() > FEW_COPIES {
+            self.memory.compute(tenant, move || work(request)).await?
+        } else {
+            work(request)
         }
     }
 
@@ -284,9 +285,10 @@ impl Acceptor {
     /// Passes an event to the recorder, and waits if its buffer is full. After a timeout, events
     /// are dropped without waiting until the buffer has space again.
     async fn record(&self, event: &Event) {
-        let timeout = match self.events_are_stuck.load(Ordering::Relaxed) {
-            true => Duration::ZERO,
-            false => EVENT_TIMEOUT,
+        let timeout = if self.events_are_stuck.load(Ordering::Relaxed) {
+            Duration::ZERO
+        } else {
+            EVENT_TIMEOUT
         };
         let recording = self.events.record(api::encode_event(event));
         let recorded = tokio::time::timeout(timeout, recording).await;

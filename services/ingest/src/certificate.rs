@@ -120,9 +120,10 @@ impl Certificate {
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let mut protocols = hello.alpn().into_iter().flatten();
-        match protocols.any(|protocol| protocol == CHALLENGE_PROTOCOL.as_bytes()) {
-            true => self.issued.challenge(hello.server_name()?),
-            false => Some(self.serving(hello.server_name())),
+        if protocols.any(|protocol| protocol == CHALLENGE_PROTOCOL.as_bytes()) {
+            self.issued.challenge(hello.server_name()?)
+        } else {
+            Some(self.serving(hello.server_name()))
         }
     }
 }

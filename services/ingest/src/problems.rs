@@ -40,9 +40,10 @@ pub fn storage_problem(checked: &Result<ClusterStatus, SetupError>) -> Option<Pr
             };
             let used = percent(status.fullness);
             let problem = kind.about("", format!("The storage of a nats-server is {used} full."));
-            Some(match (MAX_USAGE_FOR_BULK..MAX_STORAGE_USAGE).contains(&status.fullness) {
-                true => problem.critical().effect("Bulk mail is refused, and at 80 % all mail."),
-                false => problem,
+            Some(if (MAX_USAGE_FOR_BULK..MAX_STORAGE_USAGE).contains(&status.fullness) {
+                problem.critical().effect("Bulk mail is refused, and at 80 % all mail.")
+            } else {
+                problem
             })
         }
         Err(error) if error.is_not_durable() => {

@@ -338,9 +338,10 @@ impl Handler for Session {
         };
         let envelope = &message.envelope;
         let message_id = digested.message_id.as_deref();
-        let act = match is_refused {
-            true => Act::Say(unauthenticated(&digested)),
-            false => self.exchanger.judge_message(envelope, message_id, Instant::now()),
+        let act = if is_refused {
+            Act::Say(unauthenticated(&digested))
+        } else {
+            self.exchanger.judge_message(envelope, message_id, Instant::now())
         };
         let actual_reply = self.actual_reply(Stage::EndOfData, &act);
         let written =

@@ -121,20 +121,14 @@ pub(crate) async fn run(config: &Config, args: &DoctorArgs) -> anyhow::Result<Ex
         })?,
     }
     let is_bad = |finding: &Finding| finding.grade == Grade::Bad;
-    Ok(match findings.iter().any(is_bad) {
-        true => ExitCode::FAILURE,
-        false => ExitCode::SUCCESS,
-    })
+    Ok(if findings.iter().any(is_bad) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 /// Checks the sources and relays, and this machine's own address if mail leaves from it.
 async fn ways_out(config: &Config, to: &Domain) -> Vec<Finding> {
     let plan = sources::plan(config).await;
     let own = async {
-        match sources::uses_own_source(&plan) {
-            true => network::check(config, to).await,
-            false => Vec::new(),
-        }
+        if sources::uses_own_source(&plan) { network::check(config, to).await } else { Vec::new() }
     };
     let (own, added) = tokio::join!(own, sources::check(config, &plan));
     own.into_iter().chain(added).collect()

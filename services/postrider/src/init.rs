@@ -174,18 +174,14 @@ impl std::error::Error for Refusal {}
 
 /// Exit codes: 0 done, 1 a file cannot be written or a service does not start, 2 refused before any file was written.
 pub(crate) fn run(args: &InitArgs) -> anyhow::Result<ExitCode> {
-    let installed = Answers::collect(args).and_then(|answers| match args.compose {
-        true => with_compose(args, &answers),
-        false => with_systemd(args, &answers),
+    let installed = Answers::collect(args).and_then(|answers| {
+        if args.compose { with_compose(args, &answers) } else { with_systemd(args, &answers) }
     });
     installed.map(|()| ExitCode::SUCCESS).map_err(with_exit_code)
 }
 
 fn with_exit_code(error: anyhow::Error) -> anyhow::Error {
-    match error.is::<Refusal>() {
-        true => refused(error),
-        false => error,
-    }
+    if error.is::<Refusal>() { refused(error) } else { error }
 }
 
 fn with_systemd(args: &InitArgs, answers: &Answers) -> anyhow::Result<()> {

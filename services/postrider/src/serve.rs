@@ -230,12 +230,11 @@ pub(crate) async fn all(
         return services(config, observed, args.mailsim, None, additions, shutdown).await;
     }
     let mut embedded = Embedded::start(&args.data_dir, &mut config).await?;
-    let playground = match args.mailsim {
-        true => Some(Playground::prepare(&embedded, &mut config)?),
-        false => {
-            embedded.print_access();
-            None
-        }
+    let playground = if args.mailsim {
+        Some(Playground::prepare(&embedded, &mut config)?)
+    } else {
+        embedded.print_access();
+        None
     };
     // Keep the servers running during shutdown too: a supervisor may signal them at the same time.
     let ended = tokio::select! {

@@ -57,12 +57,11 @@ impl Mail {
         if number.is_multiple_of(2) {
             replies.push((EventKind::Deferred, 451, "4.7.1 Try again later".to_owned()));
         }
-        replies.push(match Self::is_bounced(number) {
-            true => (EventKind::Bounced, 550, "5.1.1 No such user".to_owned()),
-            false => {
-                let text = format!("2.0.0 OK queued as {}", accepted.job_id);
-                (EventKind::Delivered, 250, text)
-            }
+        replies.push(if Self::is_bounced(number) {
+            (EventKind::Bounced, 550, "5.1.1 No such user".to_owned())
+        } else {
+            let text = format!("2.0.0 OK queued as {}", accepted.job_id);
+            (EventKind::Delivered, 250, text)
         });
         let provider = PROVIDERS[number / 7 % PROVIDERS.len()];
         let mut events = vec![accepted.clone()];

@@ -18,9 +18,10 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
         for pair in 0..bench.runs {
             // Alternate the order, so that a machine that slows down favours neither.
             for is_on in [pair % 2 == 0, pair % 2 == 1] {
-                match is_on {
-                    true => on.push(through(bench, to, MESSAGES, |_| {}).await?),
-                    false => off.push(through(bench, to, MESSAGES, switch_off).await?),
+                if is_on {
+                    on.push(through(bench, to, MESSAGES, |_| {}).await?)
+                } else {
+                    off.push(through(bench, to, MESSAGES, switch_off).await?)
                 }
             }
         }

@@ -136,10 +136,8 @@ async fn a_refused_account_is_named_and_bounces_nothing() -> anyhow::Result<()> 
     let names = ["bounce", "ann", "bob", "cy", "di", "ed", "flo"];
     let mail = names.map(|name| letter(&format!("{name}@relay.example")));
     for (recipient, kind) in deliver_all(&cluster.api(0)?, mail.into(), PATIENCE).await? {
-        let expected = match recipient.starts_with("bounce") {
-            true => EventKind::Bounced,
-            false => EventKind::Delivered,
-        };
+        let expected =
+            if recipient.starts_with("bounce") { EventKind::Bounced } else { EventKind::Delivered };
         assert_eq!(kind, expected, "{recipient}");
     }
     cluster.logged("worker", WARNING).await?;

@@ -72,9 +72,10 @@ impl Attack {
         let frames =
             stream::iter(frames.map(|data| Ok::<_, Status>(hyper::body::Frame::data(data))));
         let is_whole = self.claimed == self.payload.len();
-        let body = match is_whole {
-            true => Body::new(StreamBody::new(frames)),
-            false => Body::new(StreamBody::new(frames.chain(stream::pending()))),
+        let body = if is_whole {
+            Body::new(StreamBody::new(frames))
+        } else {
+            Body::new(StreamBody::new(frames.chain(stream::pending())))
         };
         request.body(body).context("make a request")
     }

@@ -62,16 +62,13 @@ pub fn odd_message(random: &mut StdRng, domain: &str, id: usize) -> Vec<u8> {
     fields.extend(FIELDS.iter().filter(|_| random.random_ratio(1, 4)).map(ToString::to_string));
     let lines: Vec<String> = (0..random.random_range(0..6)).map(|_| line(random)).collect();
     let text = lines.join("\r\n") + ENDS.choose(random).unwrap_or(&"");
-    let (kind, body) = match random.random_ratio(1, 3) {
-        false => {
-            ("Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit", text)
-        }
-        true => {
-            let part = "--b\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n";
-            let file = "\r\n--b\r\nContent-Type: application/pdf\r\nContent-Transfer-Encoding: base64\r\n\r\nAAAA\r\n--b--";
-            let end = ENDS.choose(random).unwrap_or(&"");
-            ("Content-Type: multipart/mixed;\r\n boundary=b", format!("{part}{text}{file}{end}"))
-        }
+    let (kind, body) = if random.random_ratio(1, 3) {
+        let part = "--b\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n";
+        let file = "\r\n--b\r\nContent-Type: application/pdf\r\nContent-Transfer-Encoding: base64\r\n\r\nAAAA\r\n--b--";
+        let end = ENDS.choose(random).unwrap_or(&"");
+        ("Content-Type: multipart/mixed;\r\n boundary=b", format!("{part}{text}{file}{end}"))
+    } else {
+        ("Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit", text)
     };
     fields.push(kind.to_owned());
     format!("{}\r\n\r\n{body}", fields.join("\r\n")).into_bytes()

@@ -148,10 +148,7 @@ impl Series {
     /// The series as they are.
     pub(crate) fn now(&self) -> String {
         let name = self.metric.prometheus_name();
-        match self.matchers.is_empty() {
-            true => name,
-            false => format!("{name}{{{}}}", self.matchers),
-        }
+        if self.matchers.is_empty() { name } else { format!("{name}{{{}}}", self.matchers) }
     }
 
     /// The series over the window.

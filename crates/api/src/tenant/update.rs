@@ -58,9 +58,10 @@ impl TenantUpdate {
             paths => paths.iter().any(|path| change.is_within(path)),
         });
         changes.retain(FieldChange::is_setting);
-        match changes.is_empty() {
-            true => Err("names no setting; name at least one, such as keep_content".to_owned()),
-            false => Ok(Self(changes)),
+        if changes.is_empty() {
+            Err("names no setting; name at least one, such as keep_content".to_owned())
+        } else {
+            Ok(Self(changes))
         }
     }
 

@@ -208,13 +208,14 @@ fn whole_second(time: Timestamp) -> Timestamp {
 /// The terms of a filter such as `a OR b`. Other operators are refused, because ignoring them would give a wrong list.
 fn terms(name: &str, text: &str, operator: &str) -> Result<Vec<String>, Error> {
     let terms = text.trim_matches(['(', ')', ' ']).split(operator).map(str::trim);
-    let term = |term: &str| match term.split(' ').any(|word| ["AND", "OR", "NOT"].contains(&word)) {
-        true => {
+    let term = |term: &str| {
+        if term.split(' ').any(|word| ["AND", "OR", "NOT"].contains(&word)) {
             let problem =
                 format!("{} is not supported; join names only by{operator}", quoted(text));
             Err(Error::invalid(name, problem.trim_end()))
+        } else {
+            Ok(term.trim_matches('"').to_owned())
         }
-        false => Ok(term.trim_matches('"').to_owned()),
     };
     terms.map(term).collect()
 }

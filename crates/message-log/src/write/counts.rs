@@ -44,10 +44,8 @@ impl Changes {
     fn count(&mut self, mail: &Mail, sign: i64) {
         let outcome = &mail.outcome;
         // Providers without a name are known by their hosts. There are as many of these as domains.
-        let provider = match outcome.provider.contains('.') {
-            true => OTHER_PROVIDERS,
-            false => &outcome.provider,
-        };
+        let provider =
+            if outcome.provider.contains('.') { OTHER_PROVIDERS } else { &outcome.provider };
         let accepted_at = mail.details.accepted_at;
         let is_folded = day_of(accepted_at) < self.first_day;
         let hour = start_of(accepted_at, if is_folded { DAY } else { HOUR });

@@ -72,9 +72,10 @@ pub(super) async fn assign(
         for mail in rows {
             let wanted = Series::of(&mail.details, &counted_tags);
             mail.series = *ids.entry(wanted).or_insert_with_key(|wanted| {
-                let series = match known.len() < max || known.contains(&wanted.id()) {
-                    true => wanted.clone(),
-                    false => Series::other(wanted.class),
+                let series = if known.len() < max || known.contains(&wanted.id()) {
+                    wanted.clone()
+                } else {
+                    Series::other(wanted.class)
                 };
                 let (id, tags) = (series.id(), Json(series.tags));
                 if known.insert(id) {

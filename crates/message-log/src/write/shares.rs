@@ -19,10 +19,7 @@ pub(super) struct Holding {
 /// The bytes that each tenant that has written may keep. The others keep what they have.
 pub(super) fn share(size: i64, all: &[Holding]) -> i64 {
     let fair = highest(size, |share| {
-        let kept = all.iter().map(|it| match it.has_written {
-            true => it.bytes.min(share),
-            false => it.bytes,
-        });
+        let kept = all.iter().map(|it| if it.has_written { it.bytes.min(share) } else { it.bytes });
         share <= TIMES_FREE * (size - kept.sum::<i64>())
     });
     fair.max(size / RESERVE / all.len().max(1) as i64)
@@ -39,10 +36,7 @@ fn highest(max: i64, fits: impl Fn(i64) -> bool) -> i64 {
     let (mut low, mut high) = (0, max);
     while low < high {
         let middle = high - (high - low) / 2;
-        match fits(middle) {
-            true => low = middle,
-            false => high = middle - 1,
-        }
+        if fits(middle) { low = middle } else { high = middle - 1 }
     }
     low
 }

@@ -16,10 +16,7 @@ impl ClassTurns {
     /// The next class among those for which `waits` is true. `None`: neither waits.
     pub fn next(&self, waits: impl Fn(Class) -> bool) -> Option<Class> {
         let bulk_is_due = self.since_bulk >= Self::TRANSACTIONAL;
-        let first = match bulk_is_due {
-            true => [Class::Bulk, Class::Transactional],
-            false => Class::ALL,
-        };
+        let first = if bulk_is_due { [Class::Bulk, Class::Transactional] } else { Class::ALL };
         first.into_iter().find(|class| waits(*class))
     }
 

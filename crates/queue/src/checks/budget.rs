@@ -12,8 +12,5 @@ use crate::{Settings, SetupError};
 /// replicas as servers, each server stores all data.
 pub(crate) fn check(settings: &Settings, smallest_storage: u64) -> Result<(), SetupError> {
     let (events, quarter) = (settings.event_bytes, ByteSize(smallest_storage / 4));
-    match events <= quarter {
-        true => Ok(()),
-        false => Err(SetupError::OverBudget { events, quarter }),
-    }
+    if events <= quarter { Ok(()) } else { Err(SetupError::OverBudget { events, quarter }) }
 }

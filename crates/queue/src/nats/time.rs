@@ -59,9 +59,10 @@ pub(crate) async fn compare(client: &Client, stream: &str) {
     if correction.is_zero() {
         tracing::info!("this machine's clock agrees with the nats-server's again");
     } else {
-        let (wrong_by, direction) = match correction.is_negative() {
-            true => (correction.unsigned_abs(), "ahead"),
-            false => (correction.unsigned_abs(), "behind"),
+        let (wrong_by, direction) = if correction.is_negative() {
+            (correction.unsigned_abs(), "ahead")
+        } else {
+            (correction.unsigned_abs(), "behind")
         };
         tracing::warn!(
             ?wrong_by,

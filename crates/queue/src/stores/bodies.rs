@@ -102,9 +102,10 @@ impl SharedBodies {
             tracing::debug!(%error, "partly stored body not removed, it stays until it expires");
         }
         // No job names the body yet, so even after a timeout the message is certainly not queued.
-        Err(PutError::Queue(match error.is_transient() {
-            true => QueueError::Refused(error.into()),
-            false => error,
+        Err(PutError::Queue(if error.is_transient() {
+            QueueError::Refused(error.into())
+        } else {
+            error
         }))
     }
 

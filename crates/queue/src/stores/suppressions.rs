@@ -129,15 +129,11 @@ pub(crate) async fn follow(
     loop {
         let before = position.sequence;
         if let Err(error) = read(&jetstream, &mut position, &mut on_update).await {
-            failures = match position.sequence > before {
-                true => 0,
-                false => failures + 1,
-            };
-            match failures > FAILURES_BEFORE_WARNING {
-                true => tracing::warn!(%error, "suppression list not followed, trying again"),
-                false => {
-                    tracing::info!(%error, "reading the suppression list was interrupted, trying again")
-                }
+            failures = if position.sequence > before { 0 } else { failures + 1 };
+            if failures > FAILURES_BEFORE_WARNING {
+                tracing::warn!(%error, "suppression list not followed, trying again")
+            } else {
+                tracing::info!(%error, "reading the suppression list was interrupted, trying again")
             }
         }
         tokio::time::sleep(RETRY_DELAY).await;
@@ -175,9 +171,10 @@ async fn read(
         on_update(SuppressionUpdate::CaughtUp);
     }
     loop {
-        let next = match is_current {
-            true => messages.next().await,
-            false => with_timeout(READ_TIMEOUT, messages.next()).await?,
+        let next = if is_current {
+            messages.next().await
+        } else {
+            with_timeout(READ_TIMEOUT, messages.next()).await?
         };
         let message = next.ok_or_else(|| QueueError::from_request("the reader has ended"))??;
         let info = message.info().map_err(QueueError::from_request)?;

@@ -47,9 +47,10 @@ pub(super) fn decode(
     let mut message = None;
     let mut events = Vec::with_capacity(fields.len());
     for (field, value) in fields {
-        match field.as_ref() == MESSAGE.as_bytes() {
-            true => message = Some(message_id(&value)?),
-            false => events.push(stored(field, value)?),
+        if field.as_ref() == MESSAGE.as_bytes() {
+            message = Some(message_id(&value)?);
+        } else {
+            events.push(stored(field, value)?)
         }
     }
     events.sort_by(|a, b| (a.order, &a.field).cmp(&(b.order, &b.field)));

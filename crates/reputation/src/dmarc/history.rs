@@ -114,10 +114,8 @@ impl History {
         let today = day_of(now);
         let period = report.begin.map_or(today, |begin| begin.div_euclid(86_400));
         let id = identify(report, period);
-        let seen = match report.is_authenticated {
-            true => &mut self.seen,
-            false => &mut self.seen_unauthenticated,
-        };
+        let seen =
+            if report.is_authenticated { &mut self.seen } else { &mut self.seen_unauthenticated };
         if seen.contains(&id) {
             return Ok(Added::Repeated);
         }

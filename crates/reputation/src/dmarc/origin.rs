@@ -43,9 +43,10 @@ impl Own<'_> {
             return (Origin::Ours, String::new());
         }
         let is_signed = row.dkim.iter().any(|check| self.is_our_signature(check));
-        let origin = match spf.is_some() || is_signed || row.is_forwarded {
-            true => Origin::Forwarded,
-            false => Origin::Other,
+        let origin = if spf.is_some() || is_signed || row.is_forwarded {
+            Origin::Forwarded
+        } else {
+            Origin::Other
         };
         let authenticated = row.spf.iter().chain(&row.dkim).filter(|check| check.passed);
         let name = authenticated.min_by_key(|check| check.domain == self.domain.name.as_str());

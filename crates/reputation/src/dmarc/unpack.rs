@@ -57,10 +57,7 @@ struct Search {
 
 impl Search {
     fn finish(self) -> Result<Vec<Report>, ReportError> {
-        match self.reports.is_empty() {
-            true => Err(NoReport),
-            false => Ok(self.reports),
-        }
+        if self.reports.is_empty() { Err(NoReport) } else { Ok(self.reports) }
     }
 
     fn content(&mut self, bytes: &[u8], depth: usize) -> Result<(), ReportError> {
@@ -179,17 +176,19 @@ impl Search {
 
     fn count_bytes(&mut self, bytes: usize) -> Result<(), ReportError> {
         self.unpacked += bytes;
-        match self.unpacked > MAX_UNPACKED {
-            true => Err(TooLarge("it unpacks to more than 32 MiB")),
-            false => Ok(()),
+        if self.unpacked > MAX_UNPACKED {
+            Err(TooLarge("it unpacks to more than 32 MiB"))
+        } else {
+            Ok(())
         }
     }
 
     fn count_piece(&mut self) -> Result<(), ReportError> {
         self.pieces += 1;
-        match self.pieces > MAX_PIECES {
-            true => Err(TooLarge("it has more than 100 parts and files")),
-            false => Ok(()),
+        if self.pieces > MAX_PIECES {
+            Err(TooLarge("it has more than 100 parts and files"))
+        } else {
+            Ok(())
         }
     }
 }

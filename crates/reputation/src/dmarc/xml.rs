@@ -82,9 +82,10 @@ pub(super) fn parse(bytes: &[u8], reports: &mut Vec<Report>) -> Result<(), Repor
             return Err(TooLarge("it has more than 100 reports"));
         }
     }
-    match parser.open.is_empty() {
-        true => Ok(()),
-        false => Err(Damaged("its XML is cut off or not well-formed")),
+    if parser.open.is_empty() {
+        Ok(())
+    } else {
+        Err(Damaged("its XML is cut off or not well-formed"))
     }
 }
 

@@ -221,10 +221,7 @@ impl Backlog {
         let hold = Hold {
             after: self.after,
             last: self.last,
-            cohorts: match holds_others {
-                true => Cohorts::Except(free),
-                false => Cohorts::Only(held),
-            },
+            cohorts: if holds_others { Cohorts::Except(free) } else { Cohorts::Only(held) },
             spared: BTreeSet::new(),
             sample_one_in: (waiting / SAMPLE).try_into().unwrap_or(u32::MAX),
         };

@@ -103,9 +103,10 @@ impl<'a> Denials<'a> {
         if types.contains(kind) || types.contains(RecordType::CNAME) {
             return None;
         }
-        match is_delegation(types) {
-            true => (kind == RecordType::DS).then_some(Denial::Unsigned),
-            false => Some(Denial::NoData),
+        if is_delegation(types) {
+            (kind == RecordType::DS).then_some(Denial::Unsigned)
+        } else {
+            Some(Denial::NoData)
         }
     }
 
@@ -150,10 +151,7 @@ fn ends_zone(types: &RecordTypeSet) -> bool {
 
 /// The last record of a zone points back to the first.
 fn is_between<T: Ord + ?Sized>(owner: &T, name: &T, next: &T) -> bool {
-    match owner < next {
-        true => owner < name && name < next,
-        false => owner < name || name < next,
-    }
+    if owner < next { owner < name && name < next } else { owner < name || name < next }
 }
 
 fn hash(nsec3: &NSEC3, name: &Name) -> Option<Vec<u8>> {

@@ -268,9 +268,10 @@ impl<'a> Check<'a> {
 fn check_size(response: &Response) -> Result<(), &'static str> {
     let size = |record: &Record| record.to_bytes().map_or(0, |bytes| bytes.len()) + RECORD_BYTES;
     let records = response.answers.iter().chain(&response.authorities);
-    match records.map(size).sum::<usize>() <= MAX_BYTES {
-        true => Ok(()),
-        false => Err("the answer is too large"),
+    if records.map(size).sum::<usize>() <= MAX_BYTES {
+        Ok(())
+    } else {
+        Err("the answer is too large")
     }
 }
 

@@ -81,10 +81,8 @@ impl Credentials {
             let beginning: String = secret.chars().take(16).collect();
             reply.text().contains(&beginning)
         });
-        let text = match is_quoted {
-            true => "(the text is withheld: it quotes the password)",
-            false => reply.text(),
-        };
+        let text =
+            if is_quoted { "(the text is withheld: it quotes the password)" } else { reply.text() };
         let (verb, reply) = (Verb::Auth, Reply::new(reply.code(), reply.enhanced(), text));
         match reply.code() {
             400..600 => SessionError::Refused { verb, reply },

@@ -90,9 +90,10 @@ impl Encoder {
 fn rewrite_unfit_lines(lines: &[u8], rewrite: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     for line in lines.split_inclusive(|byte| *byte == b'\n') {
         let text = line.strip_suffix(b"\r\n").unwrap_or(line);
-        match fits(text) {
-            true => out.extend_from_slice(text),
-            false => rewrite(text, out),
+        if fits(text) {
+            out.extend_from_slice(text);
+        } else {
+            rewrite(text, out);
         }
         out.extend_from_slice(&line[text.len()..]);
     }

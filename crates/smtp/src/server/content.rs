@@ -79,12 +79,11 @@ impl Content {
 
     /// Records whether a reservation of `octets` was granted.
     pub(super) fn room(&mut self, octets: usize, is_granted: bool) {
-        match is_granted {
-            true => self.room = octets as u64,
-            false => {
-                self.has_no_room = true;
-                self.held = Vec::new();
-            }
+        if is_granted {
+            self.room = octets as u64;
+        } else {
+            self.has_no_room = true;
+            self.held = Vec::new();
         }
     }
 

@@ -143,10 +143,7 @@ async fn random_input_is_one_message() {
         let by_data = hand_in(&settings, &data, &stuffed(&raw)).await;
         let by_bdat = hand_in(&settings, &bdat, &raw).await;
         // DATA always ends in a line end.
-        let whole = match raw.ends_with(b"\r\n") {
-            true => raw.clone(),
-            false => [&raw[..], b"\r\n"].concat(),
-        };
+        let whole = if raw.ends_with(b"\r\n") { raw.clone() } else { [&raw[..], b"\r\n"].concat() };
         // By BDAT the replies to the envelope come with the last one.
         for ((said, taken), expected, replies) in [(by_data, whole, 1), (by_bdat, raw, 3)] {
             let taken: Vec<Vec<u8>> = taken.into_iter().map(|one| one.content).collect();

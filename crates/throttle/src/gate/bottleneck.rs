@@ -68,16 +68,21 @@ impl Gate {
         let has_no_token =
             is_recent(state.no_token_at) || is_waited_for && state.no_token_at.is_some();
         if let Some(rate) = state.limits.rate.filter(|_| has_no_token) {
-            return Some(match tracker.state.pace.is_searching() {
-                _ if tracker.given.rate == Some(rate) => Bottleneck::Rate(rate),
-                true => Bottleneck::GrowingRate(rate.per_second_f64()),
-                false => Bottleneck::LearnedRate(rate.per_second_f64()),
+            return Some(if tracker.given.rate == Some(rate) {
+                Bottleneck::Rate(rate)
+            } else if tracker.state.pace.is_searching() {
+                Bottleneck::GrowingRate(rate.per_second_f64())
+            } else {
+                Bottleneck::LearnedRate(rate.per_second_f64())
             });
         }
         let count = state.limits.connections;
-        is_recent(state.no_connection_at).then(|| match count < tracker.given.connections {
-            true => Bottleneck::LearnedConnections(count),
-            false => Bottleneck::Connections(count),
+        is_recent(state.no_connection_at).then(|| {
+            if count < tracker.given.connections {
+                Bottleneck::LearnedConnections(count)
+            } else {
+                Bottleneck::Connections(count)
+            }
         })
     }
 }

@@ -78,10 +78,7 @@ impl Caps {
             (self.warm_up, Window::Day, true),
         ];
         caps.into_iter().filter_map(move |(count, window, is_warm_up)| {
-            let count = match is_warm_up {
-                true => warm_up_share(count?, class),
-                false => count?,
-            };
+            let count = if is_warm_up { warm_up_share(count?, class) } else { count? };
             Some(Cap { count, window, is_warm_up })
         })
     }

@@ -76,9 +76,10 @@ mod tests {
         let mut connections = Connections::default();
         let second = |now: u32| {
             let count = connections.count(start, 20);
-            match count > limit(now) {
-                true => connections.refused(limit(now), count, f64::from(now)),
-                false => connections.needed(count, 20, f64::from(now)),
+            if count > limit(now) {
+                connections.refused(limit(now), count, f64::from(now));
+            } else {
+                connections.needed(count, 20, f64::from(now));
             }
             (count.min(limit(now)), count > limit(now))
         };

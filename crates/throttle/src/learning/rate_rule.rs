@@ -140,10 +140,7 @@ impl Pace {
     /// Starts anew a day after the last pause, or after an idle hour if no limit was found.
     pub(crate) fn forget_old(&mut self, now: Seconds) {
         self.unnamed.forget_old(now);
-        let end = match self.was_refused() {
-            true => self.valid_from + DAY,
-            false => self.seen_at + HOUR,
-        };
+        let end = if self.was_refused() { self.valid_from + DAY } else { self.seen_at + HOUR };
         if now > end {
             *self = Self::default();
         }

@@ -209,10 +209,8 @@ impl Unnamed {
             None if counts.has_passed() || self.history.counts.has_passed() => {
                 self.sample.add(counts, replies.passed, time);
                 self.history.add(counts, replies.passed, time);
-                self.in_a_row = match counts.has_passed() {
-                    true => 0,
-                    false => self.in_a_row + counts.refused,
-                };
+                self.in_a_row =
+                    if counts.has_passed() { 0 } else { self.in_a_row + counts.refused };
                 self.sample.was_closed |= self.in_a_row >= SAMPLE_REFUSALS;
                 self.judge_sample(rate, now);
             }
@@ -245,9 +243,10 @@ impl Unnamed {
         }
         let sent = sample.sent_rate().min(rate);
         if is_complete && self.is_alarming(sample.counts, now) && sent > MIN_RATE {
-            let accepted = match sample.was_closed {
-                true => self.history.accepted_rate().max(sample.accepted_rate()),
-                false => sample.accepted_rate(),
+            let accepted = if sample.was_closed {
+                self.history.accepted_rate().max(sample.accepted_rate())
+            } else {
+                sample.accepted_rate()
             };
             self.start_anew();
             self.refused_of |= sample.counts.refused_of;

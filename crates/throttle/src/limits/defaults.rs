@@ -123,10 +123,7 @@ impl Defaults {
             rate,
             per_hour: window(&both, |rates| rates.per_hour),
             per_day: window(&both, |rates| rates.per_day),
-            connections: match is_learning {
-                true => connections,
-                false => start_connections,
-            },
+            connections: if is_learning { connections } else { start_connections },
             messages_per_connection,
             start_rate: start_rate.filter(|_| is_learning),
             start_connections,

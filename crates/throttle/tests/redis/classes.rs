@@ -89,9 +89,10 @@ async fn a_waiter_may_become_urgent() {
     struct BecomesUrgent(Instant);
     impl Waiter for BecomesUrgent {
         fn next_class(&self) -> Option<model::Class> {
-            match self.0.elapsed() < Duration::from_millis(250) {
-                true => Some(model::Class::Bulk),
-                false => Some(model::Class::Transactional),
+            if self.0.elapsed() < Duration::from_millis(250) {
+                Some(model::Class::Bulk)
+            } else {
+                Some(model::Class::Transactional)
             }
         }
     }

@@ -73,10 +73,7 @@ async fn apply(file: &File, client: &ApiClient, args: &ApplyArgs) -> anyhow::Res
         leave_out(&removed, "not in the file, and removed only with --prune:");
     }
     show(&changes, args.common.output)?;
-    match args.dry_run {
-        true => Ok(()),
-        false => make(changes, client, args.common.output).await,
-    }
+    if args.dry_run { Ok(()) } else { make(changes, client, args.common.output).await }
 }
 
 /// The steps from the installation as it is to `file`, in the order in which they must run.

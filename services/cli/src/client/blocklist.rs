@@ -64,12 +64,13 @@ fn page(status: &BlocklistStatus) -> Page {
     }
     let [last, next] =
         [&status.checked_at, &status.next_check_at].map(|time| local_time(time.as_ref(), "-"));
-    match status.is_due {
-        true => page.toned(
+    if status.is_due {
+        page.toned(
             Tone::Warning,
             &format!("Checked at {last}. A check is due. If this lasts, no feedback service runs."),
-        ),
-        false => page.text(&format!("Checked at {last}. The next check is at {next}.")),
+        )
+    } else {
+        page.text(&format!("Checked at {last}. The next check is at {next}."))
     };
     let mut lists = Table::new([Text("LIST"), Text("OF"), Prose("STATE")]);
     for list in &status.lists {

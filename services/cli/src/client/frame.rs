@@ -123,9 +123,10 @@ fn failure(server: &str, status: &Status) -> Failure {
         Code::Unavailable | Code::DeadlineExceeded | Code::Unknown
             if status.metadata().is_empty() && status.details().is_empty() =>
         {
-            let hint = match server.starts_with("https:") {
-                true => "is it running? if it does not use TLS, write --server http://host:port",
-                false => "is it running? give its address with --server or POSTRIDER_SERVER",
+            let hint = if server.starts_with("https:") {
+                "is it running? if it does not use TLS, write --server http://host:port"
+            } else {
+                "is it running? give its address with --server or POSTRIDER_SERVER"
             };
             return Failure {
                 hint: Some(hint.to_owned()),

@@ -59,9 +59,10 @@ impl LoginArgs {
 
 /// The content of `file` without its line ending. "-" is standard input.
 pub(super) fn read_password(file: &Path) -> anyhow::Result<String> {
-    let text = match file == Path::new("-") {
-        true => std::io::read_to_string(std::io::stdin()),
-        false => std::fs::read_to_string(file),
+    let text = if file == Path::new("-") {
+        std::io::read_to_string(std::io::stdin())
+    } else {
+        std::fs::read_to_string(file)
     };
     let text = text.with_context(|| format!("read the password in {}", file.display()))?;
     let password = text.trim_end_matches(['\r', '\n']);

@@ -261,11 +261,13 @@ async fn export(client: &ApiClient, args: &ExportArgs) -> anyhow::Result<()> {
         }
         let named = page.iter().filter(|known| !known.recipient.is_empty());
         let lines = columns::write(named)?;
-        match lines.is_empty() {
-            true => Ok(()),
-            false if std::io::stdout().is_terminal() => crate::print::print(lines.trim_end()),
+        if lines.is_empty() {
+            Ok(())
+        } else if std::io::stdout().is_terminal() {
+            crate::print::print(lines.trim_end())
+        } else {
             // An import must find the same addresses and lists in the file.
-            false => crate::print::print_unescaped(lines.trim_end()),
+            crate::print::print_unescaped(lines.trim_end())
         }
     })
     .await

@@ -130,9 +130,10 @@ impl Table {
         for row in header.iter().chain(&self.rows) {
             let (mut cells, mut height) = (Vec::new(), 1);
             for (cell, width) in row.cells.iter().zip(&widths) {
-                let lines = match cell.text.chars().count() > *width {
-                    true => wrap(&cell.text, *width),
-                    false => vec![cell.text.clone()],
+                let lines = if cell.text.chars().count() > *width {
+                    wrap(&cell.text, *width)
+                } else {
+                    vec![cell.text.clone()]
                 };
                 height = height.max(lines.len());
                 cells.push(cell.styled(&lines));

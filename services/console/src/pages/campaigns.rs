@@ -59,15 +59,15 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         code("campaign")
     );
     let policy = standing.and_then(|standing| standing.policy).unwrap_or_default();
-    let table = match groups.is_empty() {
-        true => empty(Icon::CAMPAIGN, "No campaigns in this time range", advice),
-        false => report.table(&[Main("Campaign"), Label("State")], groups, &policy),
+    let table = if groups.is_empty() {
+        empty(Icon::CAMPAIGN, "No campaigns in this time range", advice)
+    } else {
+        report.table(&[Main("Campaign"), Label("State")], groups, &policy)
     };
-    let page = match answer.is_truncated {
-        true => {
-            page.lead(format!("The latest {MAX_CAMPAIGNS}. Search the messages for an older one."))
-        }
-        false => page,
+    let page = if answer.is_truncated {
+        page.lead(format!("The latest {MAX_CAMPAIGNS}. Search the messages for an older one."))
+    } else {
+        page
     };
     let page = page.actions([report.range_tabs()]).with_all(log_warnings(answer.coverage.as_ref()));
     Ok(page.with(Card::new("").with(table)).into())

@@ -59,11 +59,10 @@ pub(super) async fn card(visit: &Visit, view: &str) -> Card {
                 r#"<iframe sandbox title="The message" src="{}"></iframe>"#,
                 url.clone().segment("html").with_some("images", &visit.text("images"))
             );
-            let note = match shows_images(visit) {
-                true => "Attached images, scripts and links are switched off.",
-                false => {
-                    "Images, scripts and links are switched off. Loading images tells their servers that you looked."
-                }
+            let note = if shows_images(visit) {
+                "Attached images, scripts and links are switched off."
+            } else {
+                "Images, scripts and links are switched off. Loading images tells their servers that you looked."
             };
             ("Preview", note, frame)
         }
@@ -88,9 +87,10 @@ fn attachments(content: &KeptContent, url: &Url) -> Html {
     let rows = content.attachments.iter().zip(1_usize..).map(|(file, number)| {
         let name = if file.filename.is_empty() { "Without a name" } else { &file.filename };
         let url = url.clone().segment("download").with("attachment", &number.to_string());
-        let name = match content.is_truncated && number == content.attachments.len() {
-            true => stack(name, "It may be cut off."),
-            false => link(url, name),
+        let name = if content.is_truncated && number == content.attachments.len() {
+            stack(name, "It may be cut off.")
+        } else {
+            link(url, name)
         };
         parts![name, &file.content_type, size(file.size_bytes.into())]
     });
@@ -109,9 +109,10 @@ pub(crate) async fn html(visit: Visit) -> Outcome {
         return Ok(Answer::Redirect(url.with("view", "preview")));
     }
     let page = format!("{PROLOGUE}{}", disarm(&content.html));
-    let policy = match shows_images(&visit) {
-        true => POLICY.replace("img-src data:", "img-src data: https:"),
-        false => POLICY.to_owned(),
+    let policy = if shows_images(&visit) {
+        POLICY.replace("img-src data:", "img-src data: https:")
+    } else {
+        POLICY.to_owned()
     };
     let policy = [(header::CONTENT_SECURITY_POLICY, policy)];
     Ok(Answer::Other((policy, axum::response::Html(page)).into_response()))

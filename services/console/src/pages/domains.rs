@@ -97,9 +97,10 @@ async fn page(visit: &Visit, domain: &SendingDomain) -> Page {
         .badge(state(domain))
         .with_all(advice)
         .with_all(records);
-    match visit.may(Scope::Domains) {
-        true => page.actions(controls(visit, domain)).with(reports(visit, domain).await),
-        false => page,
+    if visit.may(Scope::Domains) {
+        page.actions(controls(visit, domain)).with(reports(visit, domain).await)
+    } else {
+        page
     }
 }
 

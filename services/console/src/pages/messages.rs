@@ -120,9 +120,10 @@ async fn table(visit: &Visit, found: &SearchResponse) -> Table {
     columns.extend(search::is_of_all_tenants(visit).then_some(Aside("Tenant")));
     let waits = |entry: &LogEntry| matches!(entry.state(), JobState::Queued | JobState::Deferred);
     // The list is worth showing without them.
-    let suspensions = match found.entries.iter().any(waits) {
-        true => queue::all_suspensions(visit).await.unwrap_or_default(),
-        false => Vec::new(),
+    let suspensions = if found.entries.iter().any(waits) {
+        queue::all_suspensions(visit).await.unwrap_or_default()
+    } else {
+        Vec::new()
     };
     let rows = found.entries.iter().map(|entry| {
         row(visit, entry, suspensions.iter().find(|it| waits(entry) && holds(it, entry)))
@@ -229,9 +230,10 @@ pub(super) fn test_dialog(visit: &Visit) -> Option<Html> {
 }
 
 pub(crate) async fn send_test(visit: Visit) -> Outcome {
-    let api = match visit.caller.is_admin {
-        true => Client::new(&visit.app.login_channel, &visit.text("key"), visit.browser)?,
-        false => visit.api.clone(),
+    let api = if visit.caller.is_admin {
+        Client::new(&visit.app.login_channel, &visit.text("key"), visit.browser)?
+    } else {
+        visit.api.clone()
     };
     let parts = MessageParts {
         from: visit.text("from"),

@@ -38,9 +38,10 @@ fn show(visit: &Visit, problem: &Problem) -> Html {
     let (url, name) = place(visit, problem);
     // The page behind the link does what these remedies do by a command.
     let has_page = ["guard", "domain", "webhook"].iter().any(|kind| problem.kind.starts_with(kind));
-    let remedy = match has_page || !visit.caller.is_admin {
-        true => story::advice(&problem.remedy),
-        false => problem.remedy.clone(),
+    let remedy = if has_page || !visit.caller.is_admin {
+        story::advice(&problem.remedy)
+    } else {
+        problem.remedy.clone()
     };
     let text = html!(
         "{} {}<br>{} {}",

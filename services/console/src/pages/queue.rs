@@ -225,9 +225,10 @@ fn suspend_any(visit: &Visit) -> Html {
     let form = Form::new(visit.url("/queue/suspend"), "Suspend mail").about(
         "Mail that matches all fields waits until you resume it, or until the time is over.",
     );
-    let form = match visit.caller.is_admin {
-        true => form.field(Field::text("owner", "Tenant").optional()),
-        false => form.hidden("owner", &visit.tenant),
+    let form = if visit.caller.is_admin {
+        form.field(Field::text("owner", "Tenant").optional())
+    } else {
+        form.hidden("owner", &visit.tenant)
     };
     let form = form
         .field(Field::text("campaign", "Campaign").optional())
@@ -261,9 +262,10 @@ pub(crate) async fn resume(visit: Visit) -> Outcome {
         0 => String::new(),
         rest => format!(" Another suspension still holds {}.", number(rest)),
     };
-    let again = match answer.guard_pauses_again {
-        true => " The guard pauses this mail again if its results stay bad.",
-        false => "",
+    let again = if answer.guard_pauses_again {
+        " The guard pauses this mail again if its results stay bad."
+    } else {
+        ""
     };
     let text = format!(
         "The suspension has ended for {about}{}.{rest}{again}",

@@ -41,9 +41,10 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         suppression.removed_at.is_none() && !suppression.expires_at.is_some_and(has_expired)
     };
     let (current, past): (Vec<_>, Vec<_>) = known.iter().partition(is_in_force);
-    let state = match current.is_empty() {
-        true => badge(Tone::Good, "Not suppressed"),
-        false => badge(Tone::Warning, "Suppressed"),
+    let state = if current.is_empty() {
+        badge(Tone::Good, "Not suppressed")
+    } else {
+        badge(Tone::Warning, "Suppressed")
     };
     let suppress = suppress_form(&visit, Field::text("address", "Address").value(&address));
     let suppress = suppress.dialog("Suppress", Look::Plain);
@@ -125,9 +126,10 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     // A page of the API has about a thousand addresses.
     let skip: usize = visit.parse("skip", "a number")?.unwrap_or_default();
     let end = skip.saturating_add(PAGE_SIZE as usize);
-    let next = match end < listed.suppressions.len() {
-        true => Some(visit.here_with("page", &page_token).with("skip", &end.to_string())),
-        false => next_page(&visit, &listed.next_page_token),
+    let next = if end < listed.suppressions.len() {
+        Some(visit.here_with("page", &page_token).with("skip", &end.to_string()))
+    } else {
+        next_page(&visit, &listed.next_page_token)
     };
     let rows = listed.suppressions.iter().take(end).skip(skip).map(|suppression| {
         let (address, lift) = match suppression.recipient.as_str() {
@@ -260,9 +262,10 @@ pub(crate) async fn set_opt_out(visit: Visit) -> Outcome {
         address: visit.text("address"),
         opted_out: visit.text("opted_out") == "true",
     };
-    let text = match visit.api.tracking().set_opt_out(request).await?.into_inner().opted_out {
-        true => "Opens and clicks of this recipient are anonymous from now on.",
-        false => "This recipient can be tracked again.",
+    let text = if visit.api.tracking().set_opt_out(request).await?.into_inner().opted_out {
+        "Opens and clicks of this recipient are anonymous from now on."
+    } else {
+        "This recipient can be tracked again."
     };
     done(url(&visit, &visit.text("address")), text)
 }

@@ -140,10 +140,12 @@ fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
     let (paused, warned): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.is_paused);
     let notices = paused.into_iter().chain(warned).map(|finding| {
         let selection = finding.selection.clone().unwrap_or_default();
-        let (tone, verb) = match finding.is_paused {
-            true if finding.accepted_until.is_some() => (Tone::Bad, "holds a backlog in"),
-            true => (Tone::Bad, "has paused"),
-            false => (Tone::Warning, "warns of"),
+        let (tone, verb) = if !finding.is_paused {
+            (Tone::Warning, "warns of")
+        } else if finding.accepted_until.is_some() {
+            (Tone::Bad, "holds a backlog in")
+        } else {
+            (Tone::Bad, "has paused")
         };
         let waiting = finding.expires_at.map(|end| {
             html!(

@@ -86,9 +86,10 @@ fn tracking(visit: &Visit, tenant: &Tenant) -> Card {
 
 pub(crate) async fn set_tracking(visit: Visit) -> Outcome {
     let (track, hosts) = (visit.all("track"), visit.text("exempt_hosts").replace(',', " "));
-    let mode = match track.contains(&"individual") {
-        true => TrackingMode::Individual,
-        false => TrackingMode::Anonymous,
+    let mode = if track.contains(&"individual") {
+        TrackingMode::Individual
+    } else {
+        TrackingMode::Anonymous
     };
     let tracking = Some(TrackingSettings {
         opens: track.contains(&"opens"),

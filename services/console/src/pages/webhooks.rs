@@ -44,11 +44,10 @@ fn state(webhook: &Webhook) -> Html {
 }
 
 fn kinds(webhook: &Webhook) -> Html {
-    match webhook.kinds.is_empty() {
-        true => "The default events".into(),
-        false => {
-            Html::all(webhook.kinds().map(|kind| tag(&short(kind.as_str_name(), "EVENT_KIND_"))))
-        }
+    if webhook.kinds.is_empty() {
+        "The default events".into()
+    } else {
+        Html::all(webhook.kinds().map(|kind| tag(&short(kind.as_str_name(), "EVENT_KIND_"))))
     }
 }
 
@@ -107,11 +106,10 @@ pub(crate) async fn add(visit: Visit) -> Outcome {
         }),
     };
     let secret = visit.api.webhooks().add(request).await?.into_inner().secret;
-    match secret.is_empty() {
-        true => done(url(&visit, &name), "This webhook exists already."),
-        false => {
-            Ok(secret_page("The webhook was added", &secret, USAGE, url(&visit, &name)).into())
-        }
+    if secret.is_empty() {
+        done(url(&visit, &name), "This webhook exists already.")
+    } else {
+        Ok(secret_page("The webhook was added", &secret, USAGE, url(&visit, &name)).into())
     }
 }
 
@@ -195,9 +193,10 @@ fn with_period(replay: Form, webhook: &Webhook) -> Form {
     {
         period = period.choice(hours, label, "");
     }
-    let about = match webhook.format() == WebhookFormat::Listmonk {
-        true => "Stored events are sent again. listmonk counts those that had arrived twice.",
-        false => "Stored events are sent again, also those that had arrived.",
+    let about = if webhook.format() == WebhookFormat::Listmonk {
+        "Stored events are sent again. listmonk counts those that had arrived twice."
+    } else {
+        "Stored events are sent again, also those that had arrived."
     };
     replay.about(about).field(period)
 }

@@ -132,9 +132,12 @@ pub(crate) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Html)>) -> Htm
 
 /// Links to the views of a page. Each has its name, its URL, and whether it is shown.
 pub(crate) fn tabs<'a>(label: &str, tabs: impl IntoIterator<Item = (&'a str, Url, bool)>) -> Html {
-    let links = tabs.into_iter().map(|(name, url, is_shown)| match is_shown {
-        true => html!(r#"<a href="{}" aria-current="true">{}</a>"#, url, name),
-        false => link(url, name),
+    let links = tabs.into_iter().map(|(name, url, is_shown)| {
+        if is_shown {
+            html!(r#"<a href="{}" aria-current="true">{}</a>"#, url, name)
+        } else {
+            link(url, name)
+        }
     });
     html!(r#"<nav class="tabs" aria-label="{}">{}</nav>"#, label, Html::all(links))
 }

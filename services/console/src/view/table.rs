@@ -71,9 +71,6 @@ impl Table {
 
     /// The table, or `empty` if it has no rows.
     pub(crate) fn or(self, empty: Html) -> Html {
-        match self.rows.is_empty() && self.next_page.is_empty() {
-            true => empty,
-            false => self.into(),
-        }
+        if self.rows.is_empty() && self.next_page.is_empty() { empty } else { self.into() }
     }
 }

@@ -57,10 +57,9 @@ pub(crate) fn words(name: &str, prefix: &str) -> String {
 /// `text` with a capital first letter, and with abbreviations in capitals.
 pub(crate) fn capital(text: &str) -> String {
     const SHORT: [&str; 7] = ["dkim", "dmarc", "dns", "ehlo", "ok", "spf", "tls"];
-    let words = text.split(' ').map(|word| match SHORT.contains(&word) {
-        true => word.to_uppercase(),
-        false => word.to_owned(),
-    });
+    let words = text
+        .split(' ')
+        .map(|word| if SHORT.contains(&word) { word.to_uppercase() } else { word.to_owned() });
     let mut text = words.collect::<Vec<_>>().join(" ");
     if let Some(first) = text.get_mut(..1) {
         first.make_ascii_uppercase();

@@ -17,9 +17,10 @@ impl Url {
     /// A path and query that a browser has sent. It is "/" if a browser could read it as the address of another host.
     pub(crate) fn own(text: &str) -> Self {
         let is_plain = |byte: u8| byte.is_ascii_graphic() && byte != b'\\';
-        match text.starts_with('/') && !text.starts_with("//") && text.bytes().all(is_plain) {
-            true => Self::new(text),
-            false => Self::new("/"),
+        if text.starts_with('/') && !text.starts_with("//") && text.bytes().all(is_plain) {
+            Self::new(text)
+        } else {
+            Self::new("/")
         }
     }
 

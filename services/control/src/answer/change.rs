@@ -18,10 +18,7 @@ pub(crate) fn value<'a, T>(
 
 /// Refuses a change if the record is no longer at the revision that was `read`. 0 skips the check.
 pub(crate) fn check_revision(name: impl Display, read: u64, now: u64) -> Result<(), Status> {
-    match read == 0 || read == now {
-        true => Ok(()),
-        false => Err(outdated(name)),
-    }
+    if read == 0 || read == now { Ok(()) } else { Err(outdated(name)) }
 }
 
 /// The status for a change that the directory did not store.

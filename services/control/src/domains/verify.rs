@@ -67,9 +67,10 @@ impl Domains {
     ) -> Result<(Found, Vec<DnsRecord>), Status> {
         let (current, records) = self.update(found).await?;
         let stored = self.find(Some(&found.domain.tenant), &found.domain.name)?;
-        match stored.revision > current.revision {
-            true => self.update(&stored).await,
-            false => Ok((current, records)),
+        if stored.revision > current.revision {
+            self.update(&stored).await
+        } else {
+            Ok((current, records))
         }
     }
 

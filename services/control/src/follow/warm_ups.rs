@@ -154,10 +154,7 @@ fn count_batch(tallies: &mut Tallies, batch: &Batch, plan: &SourcePlan, now: Tim
             continue;
         };
         // Events name the default source by `delivery.source`.
-        let source = match plan.has_source(&hop.source) {
-            true => hop.source.as_str(),
-            false => DEFAULT_NAME,
-        };
+        let source = if plan.has_source(&hop.source) { hop.source.as_str() } else { DEFAULT_NAME };
         if let Some(tally) = tallies.get_mut(source)
             && tally.from < batch.cursor
         {

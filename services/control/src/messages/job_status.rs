@@ -121,10 +121,7 @@ mod tests {
         let (job, message) = (JobId::fresh(), MessageId::fresh());
         let event = |kind: &v1::EventKind| {
             let at_submission = *kind == v1::EventKind::Unspecified;
-            let kind = match at_submission {
-                true => v1::EventKind::Suppressed,
-                false => *kind,
-            };
+            let kind = if at_submission { v1::EventKind::Suppressed } else { *kind };
             let event = v1::Event {
                 kind: kind.into(),
                 at_submission,

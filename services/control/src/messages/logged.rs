@@ -129,11 +129,10 @@ impl Logged {
             let status = status_of(mail.job, events);
             // No event stands for this state.
             let is_waiting = matches!(status.state(), JobState::Queued | JobState::Deferred);
-            match is_waiting && mail.outcome.state == State::Unknown {
-                true => {
-                    JobStatus { state: JobState::Unknown.into(), next_attempt_at: None, ..status }
-                }
-                false => status,
+            if is_waiting && mail.outcome.state == State::Unknown {
+                JobStatus { state: JobState::Unknown.into(), next_attempt_at: None, ..status }
+            } else {
+                status
             }
         };
         Ok(mail.iter().map(status).collect())

@@ -118,13 +118,14 @@ impl Case<'_> {
         // A suspension does not stop an attempt in progress.
         if self.held.is_some_and(|held| held.is_sending) {
             let limit = self.provider.map(ProviderTraffic::limit);
-            return match limit == Some(Limit::SilentServer) {
-                true => wait(
+            return if limit == Some(Limit::SilentServer) {
+                wait(
                     Cause::Sending,
                     "A reply. It is being sent, but the server is silent.",
                     SILENT_SERVER,
-                ),
-                false => wait(Cause::Sending, "Nothing: it is being sent.", ""),
+                )
+            } else {
+                wait(Cause::Sending, "Nothing: it is being sent.", "")
             };
         }
         if let Some(order) = &self.suspension {
@@ -190,20 +191,22 @@ impl Case<'_> {
 
     fn suspended(&self, order: &Order) -> Wait {
         let is_own = order.issuer == Issuer::Tenant || !self.is_tenant;
-        let (waits_for, remedy) = match is_own {
-            true => (
+        let (waits_for, remedy) = if is_own {
+            (
                 format!("The end of a suspension: {} (set by {}).", order.reason, order.by),
                 format!("postrider resume{}", flags(&order.selection)),
-            ),
-            false if order.is_by_guard() => (
+            )
+        } else if order.is_by_guard() {
+            (
                 format!("The end of a pause by the guard: {}.", order.reason),
                 "Correct the list of recipients, and ask the operator to resume the mail."
                     .to_owned(),
-            ),
-            false => (
+            )
+        } else {
+            (
                 "The end of a suspension by the operator of this installation.".to_owned(),
                 "Ask the operator.".to_owned(),
-            ),
+            )
         };
         // The job may be scheduled for a later time.
         let sent_at = self.planned_return().map_or(order.until, |due| due.max(order.until));
@@ -246,9 +249,10 @@ impl Case<'_> {
             Limit::Unspecified if has_failed_last(provider) => refusal(provider),
             limit => limit,
         };
-        let raise = |flag| match self.is_tenant {
-            true => "Ask the operator whether the limit can be raised.".to_owned(),
-            false => {
+        let raise = |flag| {
+            if self.is_tenant {
+                "Ask the operator whether the limit can be raised.".to_owned()
+            } else {
                 format!("If the provider allows more: postrider limit set {name} --{flag} ...")
             }
         };
@@ -304,9 +308,8 @@ impl Case<'_> {
     /// Describes why mail to a provider fails, and the remedy.
     fn failing(&self, provider: &ProviderTraffic, limit: Limit) -> (String, String) {
         let (name, detail) = (&provider.provider, &provider.detail);
-        let ending = |text: &str| match self.is_tenant || text.is_empty() {
-            true => ".".to_owned(),
-            false => format!(": {text}"),
+        let ending = |text: &str| {
+            if self.is_tenant || text.is_empty() { ".".to_owned() } else { format!(": {text}") }
         };
         let (failure, silence) = (ending(&provider.failure), ending(detail));
         match limit {

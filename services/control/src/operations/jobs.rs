@@ -63,9 +63,10 @@ impl Jobs {
         let is_limited = |provider: &ProviderTraffic| {
             provider.waiting > 0 || provider.limit() != Limit::Unspecified
         };
-        let snapshot = match reports.providers.values().any(is_limited) {
-            true => snapshots.current().await.ok(),
-            false => None,
+        let snapshot = if reports.providers.values().any(is_limited) {
+            snapshots.current().await.ok()
+        } else {
+            None
         };
         let backlogs = snapshot.as_deref().map(top::providers).unwrap_or_default();
         let mut jobs = Vec::new();
@@ -186,12 +187,11 @@ impl Jobs {
         // Suspensions are sorted by their end, and the job waits for the last one.
         let suspension = suspensions.iter().rfind(|order| order.selects(&mail));
         let held = reports.jobs.iter().find(|held| held.job_id == status.job_id);
-        let pending = match held.is_some() || last.kind.is_terminal() {
-            true => None,
-            false => {
-                let to = last.recipient.domain();
-                self.publisher.pending_schedule(last.class, to, job).await?
-            }
+        let pending = if held.is_some() || last.kind.is_terminal() {
+            None
+        } else {
+            let to = last.recipient.domain();
+            self.publisher.pending_schedule(last.class, to, job).await?
         };
         let job =
             pending.as_ref().and_then(|pending| api::decode_job(pending.payload.clone()).ok());

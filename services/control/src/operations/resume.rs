@@ -23,10 +23,8 @@ impl OperationsService {
         let found = self.snapshots.next().await;
         let found = found.map_err(|error| not_counted(&error))?;
         // This comes first, so that the guard judges none of the resumed mail.
-        let release = match request.for_good {
-            true => Some(self.release(caller, &selection).await?),
-            false => None,
-        };
+        let release =
+            if request.for_good { Some(self.release(caller, &selection).await?) } else { None };
         let has_changed_release =
             request.for_good || *caller == Caller::Admin && self.end_release(&selection).await?;
         let (plan, _) = self.jobs.tenants.directory.source_plan().unwrap_or_default();

@@ -213,9 +213,10 @@ impl Collector {
             0 => Scope::All,
             _ => Scope::Unpulled,
         };
-        match std::mem::replace(&mut self.scope, scope) == scope {
-            true => Ok(snapshot),
-            false => self.collect_once().await,
+        if std::mem::replace(&mut self.scope, scope) == scope {
+            Ok(snapshot)
+        } else {
+            self.collect_once().await
         }
     }
 
@@ -365,9 +366,10 @@ pub(super) fn has_failed_last(provider: &ProviderTraffic) -> bool {
 ///
 /// A connection can fail before any job is deferred. No failure is recorded then, and the provider has refused nothing.
 pub(super) fn refusal(provider: &ProviderTraffic) -> Limit {
-    match provider.is_unreachable || provider.failed_at.is_none() {
-        true => Limit::CircuitBreaker,
-        false => Limit::Provider,
+    if provider.is_unreachable || provider.failed_at.is_none() {
+        Limit::CircuitBreaker
+    } else {
+        Limit::Provider
     }
 }
 

@@ -297,10 +297,7 @@ fn reason(order: &Order) -> String {
         (None, Some(class)) => format!("{class} mail"),
         (None, None) => return order.reason.clone(),
     };
-    match order.reason.is_empty() {
-        true => mail,
-        false => format!("{mail}: {}", order.reason),
-    }
+    if order.reason.is_empty() { mail } else { format!("{mail}: {}", order.reason) }
 }
 
 fn total(rows: &[TopRow]) -> TopRow {

@@ -118,10 +118,14 @@ pub(super) fn of_records(domain: &SendingDomain) -> [ReputationCheck; 3] {
         let faults = domain.faults.iter().filter(|fault| fault.part == part);
         Vec::from_iter(faults.map(|fault| fault.text.as_str())).join("; ")
     };
-    let check = |check, is_published: bool, faults: String, found: String| match faults.is_empty() {
-        false => failed(check, faults, &remedy),
-        true if is_published => passed(check, found),
-        true => unknown(check, "its DNS records are not checked yet", &remedy),
+    let check = |check, is_published: bool, faults: String, found: String| {
+        if !faults.is_empty() {
+            failed(check, faults, &remedy)
+        } else if is_published {
+            passed(check, found)
+        } else {
+            unknown(check, "its DNS records are not checked yet", &remedy)
+        }
     };
     let return_path = domain.return_path();
     [

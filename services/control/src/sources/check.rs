@@ -187,9 +187,10 @@ fn connection(trial: &SourceTrialResult, way: Option<&Way>) -> SourceFinding {
             "Check that the workers' machines have the address, and may connect to port 25.",
         ),
     };
-    let grade = match trial.error.is_empty() {
-        true => Grade::Passed(format!("connected to {}", trial.server)),
-        false => Grade::Failed(trial.error.clone(), remedy.to_owned()),
+    let grade = if trial.error.is_empty() {
+        Grade::Passed(format!("connected to {}", trial.server))
+    } else {
+        Grade::Failed(trial.error.clone(), remedy.to_owned())
     };
     grade.about(check)
 }

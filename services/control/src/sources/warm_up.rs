@@ -146,9 +146,10 @@ impl WarmUpService {
 /// The schedule and the first stage of `request`. What it lacks comes from `kept`, or is the default.
 fn plan_of(request: &SetWarmUpRequest, kept: Option<&WarmUp>) -> Result<(Schedule, u32), Status> {
     let mut violations = Violations::default();
-    let schedule = match request.schedule.is_empty() {
-        true => Some(kept.map(|kept| kept.schedule.clone()).unwrap_or_default()),
-        false => violations.check("schedule", Schedule::new(request.schedule.clone())),
+    let schedule = if request.schedule.is_empty() {
+        Some(kept.map(|kept| kept.schedule.clone()).unwrap_or_default())
+    } else {
+        violations.check("schedule", Schedule::new(request.schedule.clone()))
     };
     let first_stage = match request.first_stage {
         0 => kept.map_or(1, |kept| kept.first_stage),

@@ -105,9 +105,10 @@ pub(super) fn recipient(text: &str, violations: &mut Violations) -> Option<Addre
 
 /// The key of the address or the whole domain that a request names.
 pub(super) fn key(recipient: &Address) -> RecipientKey {
-    match is_whole_domain(recipient) {
-        true => RecipientKey::of_domain(recipient.domain()),
-        false => RecipientKey::of(recipient),
+    if is_whole_domain(recipient) {
+        RecipientKey::of_domain(recipient.domain())
+    } else {
+        RecipientKey::of(recipient)
     }
 }
 

@@ -182,10 +182,7 @@ impl Import {
 
     async fn store(&mut self, part: Part) -> Result<ImportSuppressionsResponse, Status> {
         let (writer, permit) = (Arc::clone(&self.writer), part.permit);
-        let new = match self.is_dry_run {
-            true => Vec::new(),
-            false => part.new,
-        };
+        let new = if self.is_dry_run { Vec::new() } else { part.new };
         // Store in a separate task. This call is polled only while its client reads, and other
         // calls may depend on this write.
         let storing = async move {

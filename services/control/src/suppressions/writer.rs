@@ -287,10 +287,7 @@ impl Writer {
         if !self.known.added(draft.id.tenant.as_ref()).has_room_for(more) {
             return Err(WriteError::TooMany);
         }
-        match bytes > MAX_ADDED_BYTES {
-            true => Err(WriteError::TooLong),
-            false => Ok(()),
-        }
+        if bytes > MAX_ADDED_BYTES { Err(WriteError::TooLong) } else { Ok(()) }
     }
 
     async fn turn(&self, id: &ShardId) -> MutexGuard<'_, ()> {

@@ -285,10 +285,7 @@ fn read(tenant: &Tenant, request: &CreateKeyRequest, now: Timestamp) -> Result<A
 
 fn read_expiry(end: &prost_types::Timestamp, now: Timestamp) -> Result<Timestamp, String> {
     let end = read_time(end)?;
-    match end > now {
-        true => Ok(end),
-        false => Err("is in the past; give a later time".to_owned()),
-    }
+    if end > now { Ok(end) } else { Err("is in the past; give a later time".to_owned()) }
 }
 
 fn key_name(text: &str) -> Result<KeyName, Status> {

@@ -49,12 +49,11 @@ impl Tracking for TrackingService {
         let caller = Caller::of(&request);
         let SetOptOutRequest { tenant, address, opted_out } = request.into_inner();
         let (tenant, recipient) = self.recipient(&caller, &tenant, &address)?;
-        let changed = match opted_out {
-            true => {
-                self.check_room(&tenant, recipient).await?;
-                self.opt_outs.add(&tenant, recipient).await
-            }
-            false => self.opt_outs.remove(&tenant, recipient).await,
+        let changed = if opted_out {
+            self.check_room(&tenant, recipient).await?;
+            self.opt_outs.add(&tenant, recipient).await
+        } else {
+            self.opt_outs.remove(&tenant, recipient).await
         };
         changed.map_err(unavailable)?;
         Ok(Response::new(OptOut { address, opted_out }))

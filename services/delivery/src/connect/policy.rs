@@ -128,10 +128,8 @@ impl Connector {
         host: &str,
         transport: Transport,
     ) -> Result<HostPolicy, NotConnected> {
-        let tlsa = match route.is_signed() {
-            true => self.routing.tlsa(host, self.mx_port).await,
-            false => Ok(None),
-        };
+        let tlsa =
+            if route.is_signed() { self.routing.tlsa(host, self.mx_port).await } else { Ok(None) };
         let tlsa = match tlsa {
             Err(_) if route.is_tentative() && self.routing.probe_dnssec().await.is_err() => {
                 Ok(None)

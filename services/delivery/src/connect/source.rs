@@ -149,9 +149,10 @@ impl Connector {
             Err(None) => SourceFault(format!("the relay {host} has no address")).into(),
         };
         let asks_more = transport.security == Security::Required && !self.requires_tls();
-        let blame = match asks_more && failure.class == BounceClass::Tls {
-            true => Blame::Destination,
-            false => Blame::Source,
+        let blame = if asks_more && failure.class == BounceClass::Tls {
+            Blame::Destination
+        } else {
+            Blame::Source
         };
         Err(NotConnected { blame, ..failure })
     }

@@ -64,18 +64,16 @@ impl Custody {
     /// Whether the job's next schedule may join a batch. It may not if another worker may have
     /// stored a schedule, because ours must replace that one.
     pub(crate) fn batching(self) -> Batching {
-        match self.is_contested() {
-            true => Batching::Single,
-            false => Batching::Allowed,
-        }
+        if self.is_contested() { Batching::Single } else { Batching::Allowed }
     }
 
     /// The TTL of the completion record of a job that was pulled from `stage`. If the job may
     /// have run before, a duplicate can wait in a schedule until the job expires.
     pub(crate) fn completion_ttl(self, stage: Stage, remaining_lifetime: Duration) -> Duration {
-        match self.may_have_run() || stage == Stage::Deferred {
-            true => MIN_COMPLETION_TTL.max(remaining_lifetime),
-            false => MIN_COMPLETION_TTL,
+        if self.may_have_run() || stage == Stage::Deferred {
+            MIN_COMPLETION_TTL.max(remaining_lifetime)
+        } else {
+            MIN_COMPLETION_TTL
         }
     }
 }

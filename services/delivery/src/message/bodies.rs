@@ -111,9 +111,10 @@ impl Bodies {
         if let Some(loaded) = body.upgrade() {
             return Ok(Bytes::from_owner(BodyRef(loaded)));
         }
-        let memory = match is_large(size) {
-            true => Some(self.reserve(tenant, size).await.ok_or(BodyError::NoMemory)?),
-            false => None,
+        let memory = if is_large(size) {
+            Some(self.reserve(tenant, size).await.ok_or(BodyError::NoMemory)?)
+        } else {
+            None
         };
         let loaded = Arc::new(LoadedBody { bytes: read.await?, _memory: memory });
         *body = Arc::downgrade(&loaded);

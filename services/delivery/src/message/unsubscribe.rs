@@ -15,12 +15,11 @@ pub(crate) fn fields(
         return String::new();
     }
     let token = token.mint_link(&job.labels.list, keys);
-    let by_mail = match domain.has_return_path() {
-        true => {
-            let host = domain.return_path();
-            format!(",\r\n <mailto:unsubscribe@{host}?subject={token}>")
-        }
-        false => String::new(),
+    let by_mail = if domain.has_return_path() {
+        let host = domain.return_path();
+        format!(",\r\n <mailto:unsubscribe@{host}?subject={token}>")
+    } else {
+        String::new()
     };
     let url = url.trim_end_matches('/');
     format!(

@@ -281,9 +281,10 @@ fn is_due(cached: &Cached, now: Timestamp) -> bool {
     let has_failed = cached.tried_at > cached.fetched_at;
     cached.is_valid(now)
         && now < cached.used_at + interval * IDLE_REFRESHES
-        && match has_failed {
-            true => cached.tried_at + RETRY_DELAY.max(interval / 8) <= now,
-            false => cached.fetched_at + interval <= now,
+        && if has_failed {
+            cached.tried_at + RETRY_DELAY.max(interval / 8) <= now
+        } else {
+            cached.fetched_at + interval <= now
         }
 }
 

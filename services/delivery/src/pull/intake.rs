@@ -294,11 +294,12 @@ impl Intake {
         let job = active.job.id;
         let is_duplicate_at_most = !active.initial_custody.may_have_run();
         let is_down = self.redis_is_down.load(Ordering::Relaxed);
-        let pauses: &[Duration] = match is_duplicate_at_most && is_down {
+        let pauses: &[Duration] = if is_duplicate_at_most && is_down {
             // Such jobs rarely have a record, and retries would stall a whole campaign in the
             // window.
-            true => &[],
-            false => &COMPLETION_PAUSES,
+            &[]
+        } else {
+            &COMPLETION_PAUSES
         };
         let completion = (|| self.history.done(job))
             .retry(pauses.iter().copied())

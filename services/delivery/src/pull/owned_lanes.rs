@@ -81,10 +81,7 @@ impl OwnedLanes {
 
     /// With several pools, the jobs of one must not fill the window of a provider's own lane. So they are postponed.
     fn wanted_stay(&self) -> Stay {
-        match self.intake.sources.pools().has_one_pool() {
-            true => Stay::Unbounded,
-            false => Stay::Bounded,
-        }
+        if self.intake.sources.pools().has_one_pool() { Stay::Unbounded } else { Stay::Bounded }
     }
 
     /// Resolves when the pull tasks no longer fit the pools.

@@ -60,10 +60,7 @@ pub(crate) enum BodyEncoding {
 
 impl BodyEncoding {
     pub(crate) fn accepted_by(connection: &Connection) -> Self {
-        match connection.session.extensions().eight_bit_mime {
-            true => Self::EightBit,
-            false => Self::SevenBit,
-        }
+        if connection.session.extensions().eight_bit_mime { Self::EightBit } else { Self::SevenBit }
     }
 }
 
@@ -329,9 +326,10 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
         Ok(sender.copier.copy(job, body.ok_or(BodyError::Corrupt)?))
     };
     // No other session can use a recipient's own copy. It needs a name only to count against the memory limit.
-    let copy = match job.has_own_copy() {
-        true => is_large(job.body_size).then(|| format!("{name}/{}", job.id)),
-        false => Some(name.clone()),
+    let copy = if job.has_own_copy() {
+        is_large(job.body_size).then(|| format!("{name}/{}", job.id))
+    } else {
+        Some(name.clone())
     };
     let stored = match copy {
         Some(copy) => Box::pin(sender.bodies.get(&job.tenant, &copy, job.body_size, read)).await,

@@ -41,10 +41,7 @@ impl<'site> Peer<'site> {
 
 /// The ceilings and starting values of `path`, which starts at `source`.
 pub(super) fn limits(sender: &Sender, source: &SiteSource, path: &Path) -> Limits {
-    match source.path == *path {
-        true => source.limits(),
-        false => sender.limiter.of(path),
-    }
+    if source.path == *path { source.limits() } else { sender.limiter.of(path) }
 }
 
 /// A slot, and the exchanger that it is for.

@@ -41,10 +41,7 @@ pub(crate) fn record(traces: &Traces, active: &ActiveJob, event: &Event) {
 /// The parent for an attempt that began at `pulled`. `carried` is the message's trace context.
 fn parent(carried: SpanContext, accepted_at: Timestamp, pulled: Timestamp) -> Parent {
     let age = pulled.duration_since(accepted_at).unsigned_abs();
-    match age > MAX_TRACE_AGE {
-        true => Parent::Linked(carried),
-        false => Parent::remote(carried),
-    }
+    if age > MAX_TRACE_AGE { Parent::Linked(carried) } else { Parent::remote(carried) }
 }
 
 fn attempt(active: &ActiveJob, event: &Event, from: Timestamp) -> PastSpan {

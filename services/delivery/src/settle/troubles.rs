@@ -152,12 +152,11 @@ mod tests {
         for result in results.chars() {
             let provider = Provider::new(&result.to_ascii_lowercase().to_string());
             let mut state = troubles.0.lock();
-            match result.is_lowercase() {
-                true => state.delivered(&source, &provider),
-                false => {
-                    let path = Path { provider, source: source.clone() };
-                    state.refused(&path, result == 'G', "554 blocked".to_owned(), NOW);
-                }
+            if result.is_lowercase() {
+                state.delivered(&source, &provider)
+            } else {
+                let path = Path { provider, source: source.clone() };
+                state.refused(&path, result == 'G', "554 blocked".to_owned(), NOW);
             }
         }
         troubles

@@ -69,10 +69,7 @@ impl Use {
     /// Lower is better: 0 fine, 1 has just failed, 2 has the wrong address family.
     fn rank(&self, now: Instant) -> u8 {
         let is_ahead = |time: Option<Instant>| time.is_some_and(|time| now < time);
-        match is_ahead(self.unfit_until) {
-            true => 2,
-            false => u8::from(is_ahead(self.avoided_until)),
-        }
+        if is_ahead(self.unfit_until) { 2 } else { u8::from(is_ahead(self.avoided_until)) }
     }
 }
 

@@ -43,9 +43,10 @@ impl WorkerWaits {
         let waited = std::mem::take(&mut self.sum);
         let since = self.measured_at.replace(now).unwrap_or(now);
         let connected = now.saturating_duration_since(since) * connections;
-        match !connected.is_zero() && waited > connected / 2 {
-            true => Bottleneck::Worker,
-            false => Bottleneck::Site,
+        if !connected.is_zero() && waited > connected / 2 {
+            Bottleneck::Worker
+        } else {
+            Bottleneck::Site
         }
     }
 

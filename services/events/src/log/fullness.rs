@@ -31,9 +31,10 @@ impl Fullness {
         removals.extend(found.removed.iter().map(|it| (it.tenant.clone(), Instant::now())));
         removals.retain(|_, at| at.elapsed() < REMOVAL_SHOWN);
         let tenants = Vec::from_iter(removals.keys().take(MAX_NAMED).map(String::as_str));
-        let removed = match tenants.is_empty() {
-            true => String::new(),
-            false => format!(", and has removed old data of {}", tenants.join(", ")),
+        let removed = if tenants.is_empty() {
+            String::new()
+        } else {
+            format!(", and has removed old data of {}", tenants.join(", "))
         };
         let is_full = found.bytes as f64 >= NEARLY_FULL * found.limit as f64 || !tenants.is_empty();
         let (bytes, limit) = (size(found.bytes), size(found.limit));

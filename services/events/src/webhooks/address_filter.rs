@@ -52,9 +52,10 @@ impl Resolve for AddressFilter {
             });
             let allowed = found.await??.filter(|address| dialable.check(address.ip()).is_ok());
             let allowed: Vec<SocketAddr> = allowed.collect();
-            match allowed.is_empty() {
-                true => Err(REFUSED.into()),
-                false => Ok(Box::new(allowed.into_iter()) as Addrs),
+            if allowed.is_empty() {
+                Err(REFUSED.into())
+            } else {
+                Ok(Box::new(allowed.into_iter()) as Addrs)
             }
         })
     }

@@ -51,9 +51,8 @@ async fn add(
     attempts.extend(new);
     attempts.sort_by_key(|attempt| std::cmp::Reverse(super::time(attempt.started_at)));
     let (mut failures, mut successes) = (0..KEPT_FAILURES, 0..KEPT_SUCCESSES);
-    attempts.retain(|attempt| match attempt.succeeded {
-        true => successes.next().is_some(),
-        false => failures.next().is_some(),
+    attempts.retain(|attempt| {
+        if attempt.succeeded { successes.next().is_some() } else { failures.next().is_some() }
     });
     let list = ListWebhookAttemptsResponse { attempts };
     outboxes.set_attempts(outbox, list.encode_to_vec().into()).await

@@ -68,9 +68,10 @@ impl<'a> Object<'a> {
 /// Appends `{"type": ..., "timestamp": ..., "data": event}`, the payload that Standard Webhooks recommends.
 pub(super) fn write_envelope(event: &Event, out: &mut Vec<u8>) {
     let kind = short(event.kind().as_str_name(), "EVENT_KIND_");
-    let event_type = match api::kind_from_wire(event.kind).is_none() {
-        true => kind.replacen('_', ".", 1),
-        false => format!("message.{kind}"),
+    let event_type = if api::kind_from_wire(event.kind).is_none() {
+        kind.replacen('_', ".", 1)
+    } else {
+        format!("message.{kind}")
     };
     Object::write(out, |envelope| {
         envelope.field("type", &event_type);

@@ -80,10 +80,7 @@ pub(super) fn decode(payload: Bytes) -> Option<Vec<Event>> {
     let read = || {
         let request = WebhookRequest::decode(payload)?;
         let size = request.batch_bytes as usize;
-        let packing = match request.batch.len() < size {
-            true => Packing::Lz4,
-            false => Packing::Plain,
-        };
+        let packing = if request.batch.len() < size { Packing::Lz4 } else { Packing::Plain };
         anyhow::Ok(api::decode_batch(packing.unpack(&request.batch, size)?)?)
     };
     read()

@@ -30,12 +30,11 @@ pub(super) fn sign(
     request: &Body,
     now: Timestamp,
 ) -> anyhow::Result<Signed> {
-    let body = match format == WebhookFormat::Mailgun {
-        true => {
-            let secret = api::webhook_secret(&secrets.key);
-            mailgun::signature::signed_body(&request.bytes, &secret, now, rand::random()).into()
-        }
-        false => request.bytes.clone(),
+    let body = if format == WebhookFormat::Mailgun {
+        let secret = api::webhook_secret(&secrets.key);
+        mailgun::signature::signed_body(&request.bytes, &secret, now, rand::random()).into()
+    } else {
+        request.bytes.clone()
     };
     let id = request.webhook_id();
     let standard = [id.clone(), now.as_second().to_string(), signatures(secrets, &id, now, &body)];
@@ -73,9 +72,10 @@ fn signatures(secrets: &WebhookSecrets, id: &str, now: Timestamp, body: &[u8]) -
         mac.update(body);
         format!("v1,{}", STANDARD.encode(mac.sign()))
     };
-    match time(secrets.previous_expires_at) > Some(now) {
-        true => format!("{} {}", sign(&secrets.key), sign(&secrets.previous_key)),
-        false => sign(&secrets.key),
+    if time(secrets.previous_expires_at) > Some(now) {
+        format!("{} {}", sign(&secrets.key), sign(&secrets.previous_key))
+    } else {
+        sign(&secrets.key)
     }
 }
 

@@ -157,9 +157,10 @@ mod tests {
         while !open.is_round_over() {
             let event = open.next().start;
             sent.push(event);
-            match failing.contains(&event) {
-                true => assert!(open.leave_for_next_round(1)),
-                false => open.pass(1),
+            if failing.contains(&event) {
+                assert!(open.leave_for_next_round(1))
+            } else {
+                open.pass(1)
             }
         }
         sent

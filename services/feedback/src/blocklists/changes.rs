@@ -54,9 +54,10 @@ pub(super) fn events(
 }
 
 fn subject(result: &BlocklistResult) -> String {
-    match is_source(result) {
-        true => format!("{} of the source {}", result.address, result.name),
-        false => result.name.clone(),
+    if is_source(result) {
+        format!("{} of the source {}", result.address, result.name)
+    } else {
+        result.name.clone()
     }
 }
 

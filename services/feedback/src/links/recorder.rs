@@ -158,9 +158,10 @@ impl Recorder {
         let (job, kind, mail) = (token.job(), request.kind(), &request.link.mail);
         let links_clicked = self.links_clicked(job, &request.link, at).await?;
         let known = earlier_event(&self.history, &mail.tenant, job).await?;
-        let logged = match known.as_ref().is_some_and(is_delivery) {
-            true => Vec::new(),
-            false => logged_events(self.log.as_ref(), &mail.tenant, job).await,
+        let logged = if known.as_ref().is_some_and(is_delivery) {
+            Vec::new()
+        } else {
+            logged_events(self.log.as_ref(), &mail.tenant, job).await
         };
         let known = or_logged(known, &logged);
         let delivered_at = known.as_ref().filter(|known| is_delivery(known));
@@ -175,10 +176,11 @@ impl Recorder {
         });
         let share = Share::of(kind, machine);
         let is_named = self.may_name(&token, mail).await;
-        let ttl = match is_named && self.log.is_some() && known.is_some() {
+        let ttl = if is_named && self.log.is_some() && known.is_some() {
             // The counters outlast the timeline. After that, they start from the events in the log (ADR 77).
-            true => 2 * self.history.retention(),
-            false => counter_ttl(self.max_age, elapsed(mail.due_at, at)),
+            2 * self.history.retention()
+        } else {
+            counter_ttl(self.max_age, elapsed(mail.due_at, at))
         };
         let before = share.used_by(kind, &logged);
         let count = self.history.count_engagement(job, share.counter, before, ttl).await?;

@@ -78,10 +78,7 @@ impl Connections {
         let entry = Entry { last_progress: id, replaced: replaced.clone() };
         open.clients.entry(client).or_default().insert(id, entry);
         let connection = Connection { open: Arc::clone(&self.open), client, id, replaced };
-        match is_full {
-            true => Admission::Replacing(connection),
-            false => Admission::Free(connection),
-        }
+        if is_full { Admission::Replacing(connection) } else { Admission::Free(connection) }
     }
 }
 

@@ -59,10 +59,12 @@ impl Repeats {
             EventKind::Unsubscribed => self.take_unsubscription(found, &owner, at).await,
             _ => is_first().await,
         };
-        match is_new {
-            true if is_first().await => Novelty::First,
-            true => Novelty::Update,
-            false => Novelty::Repeat,
+        if !is_new {
+            Novelty::Repeat
+        } else if is_first().await {
+            Novelty::First
+        } else {
+            Novelty::Update
         }
     }
 

@@ -90,9 +90,10 @@ impl Alignment {
             UnverifiedDomains::Refuse => true,
             UnverifiedDomains::ByTenant => self.has_domains(tenant),
         };
-        match must_be_verified || self.is_another_tenants(tenant, author) {
-            true => Err(refused(&problem)),
-            false => Ok(Some(format!("receivers may refuse this message: {problem}"))),
+        if must_be_verified || self.is_another_tenants(tenant, author) {
+            Err(refused(&problem))
+        } else {
+            Ok(Some(format!("receivers may refuse this message: {problem}")))
         }
     }
 
@@ -131,11 +132,12 @@ impl Alignment {
         };
         let Some((_, record)) = covering_domain(tenant, author, get, is_verified) else {
             let remedy = "use one of your own addresses in From, and put this one in Reply-To";
-            return Some(match self.is_another_tenants(tenant, author) {
-                true => format!("the domain {author} is another tenant's; {remedy}"),
-                false => format!(
+            return Some(if self.is_another_tenants(tenant, author) {
+                format!("the domain {author} is another tenant's; {remedy}")
+            } else {
+                format!(
                     "the domain {author} was not added; if it is yours, run: postrider domain add {author}; otherwise {remedy}"
-                ),
+                )
             });
         };
         let Ok(value) = &record.value else {

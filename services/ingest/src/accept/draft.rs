@@ -289,9 +289,10 @@ impl Draft {
 
 /// Names the field of `request` that has the recipient with an index.
 fn recipient_path(request: &SubmitRequest) -> fn(usize) -> String {
-    match request.personalizations.is_empty() {
-        true => |index| format!("recipients[{index}]"),
-        false => |index| format!("personalizations[{index}].to"),
+    if request.personalizations.is_empty() {
+        |index| format!("recipients[{index}]")
+    } else {
+        |index| format!("personalizations[{index}].to")
     }
 }
 

@@ -36,10 +36,7 @@ impl Acceptor {
         draft: &Draft,
     ) -> Result<Option<Charge>, Refusal> {
         let is_own = |to: &Address| self.alignment.check(&draft.tenant, to.domain()) == Ok(None);
-        match draft.recipients.iter().all(is_own) {
-            true => Ok(None),
-            false => self.quotas.count(draft).await,
-        }
+        if draft.recipients.iter().all(is_own) { Ok(None) } else { self.quotas.count(draft).await }
     }
 
     /// Stores a failure for each suppressed recipient that the sender gets bounce mail about, if

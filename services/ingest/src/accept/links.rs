@@ -55,9 +55,10 @@ impl Acceptor {
             ));
         }
         let rewriter = self.rewriter(links, draft, settings);
-        let rewritten = match draft.personal.is_some() {
-            true => self.rewrite_template(draft, rewriter).await,
-            false => self.rewrite_content(draft, rewriter).await,
+        let rewritten = if draft.personal.is_some() {
+            self.rewrite_template(draft, rewriter).await
+        } else {
+            self.rewrite_content(draft, rewriter).await
         };
         links.messages.add(1, &[rewritten.map_or("unchanged", |()| "rewritten")]);
         None
@@ -87,9 +88,10 @@ impl Acceptor {
         draft: &Draft,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        match draft.content.len() >= LARGE_REQUEST {
-            true => self.memory.compute(&draft.tenant, work).await.ok(),
-            false => Some(work()),
+        if draft.content.len() >= LARGE_REQUEST {
+            self.memory.compute(&draft.tenant, work).await.ok()
+        } else {
+            Some(work())
         }
     }
 

@@ -71,12 +71,11 @@ impl Acceptor {
             EarlierCall::Unknown | EarlierCall::Accepted => self.earlier(draft, to, logged).await,
         };
         // A recipient that an earlier call has accepted stays accepted.
-        let (suppressed, has_event) = match earlier.is_queued {
-            true => (None, earlier.has_accepted),
-            false => {
-                let found = self.suppressions.find(&draft.mail(to), draft.accepted_at)?;
-                (Some(found), earlier.has_suppressed)
-            }
+        let (suppressed, has_event) = if earlier.is_queued {
+            (None, earlier.has_accepted)
+        } else {
+            let found = self.suppressions.find(&draft.mail(to), draft.accepted_at)?;
+            (Some(found), earlier.has_suppressed)
         };
         Some(Skipped { job: draft.job_id(to), suppressed, has_event })
     }

@@ -50,9 +50,10 @@ impl MissingLinks {
         if draft.class != Class::Bulk || self.has_page && is_verified || has_own_link(draft) {
             return None;
         }
-        Some(match self.has_page {
-            true => format!("{} is not a verified sending domain", draft.author),
-            false => "the operator has not set feedback.unsubscribe_url".to_owned(),
+        Some(if self.has_page {
+            format!("{} is not a verified sending domain", draft.author)
+        } else {
+            "the operator has not set feedback.unsubscribe_url".to_owned()
         })
     }
 }

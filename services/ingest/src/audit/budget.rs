@@ -47,10 +47,7 @@ pub(super) struct Budgets {
 impl Budgets {
     /// Takes the entry for a call that is always listed. Returns false if the budget is used up.
     pub(super) fn reserve(&mut self, key: &ApiKey, now: Instant) -> bool {
-        let kind = match key.scopes.contains(&Scope::Keys) {
-            true => Kind::Managing,
-            false => Kind::Always,
-        };
+        let kind = if key.scopes.contains(&Scope::Keys) { Kind::Managing } else { Kind::Always };
         self.spend(key.tenant.as_str(), kind, now)
     }
 

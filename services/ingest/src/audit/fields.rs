@@ -86,9 +86,10 @@ fn add(fields: &mut Fields, path: String, field: &FieldDescriptor, value: &Value
         _ => {
             let text = text(field, value);
             let bytes: usize = fields.values().map(String::len).sum();
-            match fields.len() < MAX_FIELDS && bytes + text.len() <= MAX_BYTES {
-                true => fields.insert(path, text),
-                false => fields.insert("more".to_owned(), HIDDEN.to_owned()),
+            if fields.len() < MAX_FIELDS && bytes + text.len() <= MAX_BYTES {
+                fields.insert(path, text)
+            } else {
+                fields.insert("more".to_owned(), HIDDEN.to_owned())
             };
         }
     }

@@ -113,9 +113,10 @@ fn verbatim(media_type: &str, lines: &[u8]) -> SinglePart {
         (ContentTransferEncoding::SevenBit, ContentTransferEncoding::QuotedPrintable);
     let plain = || Body::dangerous_pre_encoded(lines.to_vec(), seven_bit);
     let mut each = lines.split(|byte| *byte == b'\n');
-    let body = match lines.is_ascii() && each.all(|line| line.len() <= LINE_LIMIT) {
-        true => plain(),
-        false => Body::new_with_encoding(lines.to_vec(), quoted).unwrap_or_else(|_| plain()),
+    let body = if lines.is_ascii() && each.all(|line| line.len() <= LINE_LIMIT) {
+        plain()
+    } else {
+        Body::new_with_encoding(lines.to_vec(), quoted).unwrap_or_else(|_| plain())
     };
     let media_type = ContentType::parse(media_type).unwrap_or(ContentType::TEXT_PLAIN);
     SinglePart::builder().content_type(media_type).body(body)

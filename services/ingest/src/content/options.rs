@@ -39,9 +39,10 @@ pub(crate) fn with_options(mut request: SubmitRequest) -> Result<SubmitRequest, 
         if OWN_OUTPUT.contains(&&*option) {
             continue;
         }
-        let read = match seen.insert(option.clone()) {
-            true => read(&option, &decoded(&unfolded(&value)), &mut request),
-            false => Err("is there twice; keep one".to_owned()),
+        let read = if seen.insert(option.clone()) {
+            read(&option, &decoded(&unfolded(&value)), &mut request)
+        } else {
+            Err("is there twice; keep one".to_owned())
         };
         violations.check(format!("{name:.64}"), read);
     }

@@ -269,9 +269,10 @@ pub(crate) fn check_lines(lines: &[u8]) -> Result<(), String> {
         let number = index + 1;
         in_header = in_header && !line.is_empty();
         if line.len() > LINE_LIMIT {
-            let remedy = match in_header {
-                true => "fold the field: continue it on a new line that begins with a space",
-                false => "encode the part as quoted-printable or base64",
+            let remedy = if in_header {
+                "fold the field: continue it on a new line that begins with a space"
+            } else {
+                "encode the part as quoted-printable or base64"
             };
             return Err(format!(
                 "line {number} has {} bytes, more than the {LINE_LIMIT} of RFC 5322; {remedy}",

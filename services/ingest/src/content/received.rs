@@ -29,10 +29,7 @@ impl Received {
     pub(crate) fn field(&self, id: MessageId, time: Timestamp) -> String {
         let Self { name, address, by, with } = self;
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._:[]".contains(c);
-        let name = match !name.is_empty() && name.chars().all(is_plain) {
-            true => name,
-            false => "unknown",
-        };
+        let name = if !name.is_empty() && name.chars().all(is_plain) { name } else { "unknown" };
         let from = match address {
             Some(IpAddr::V4(address)) => format!("from {name} ([{address}])\r\n\t"),
             Some(IpAddr::V6(address)) => format!("from {name} ([IPv6:{address}])\r\n\t"),

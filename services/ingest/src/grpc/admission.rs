@@ -192,33 +192,29 @@ impl Admission {
         if is_admin {
             self.check_admin_network(&request)?;
         }
-        let (verified, acquired) = match is_private && !is_admin {
-            true => {
-                let client = request.extensions().get().copied();
-                let client = client.ok_or_else(unconnected)?;
-                let headers = request.headers();
-                let scopes = who.map_or(&[][..], Who::scopes);
-                let verified = match request.extensions().get() {
-                    Some(signer) => self.keys.verify_signer(signer, client, scopes)?,
-                    None => self.keys.authenticate(headers, client, scopes)?,
-                };
-                peer.belongs_to(verified.tenant());
-                match who {
-                    Some(Who::Admin) => Caller::Tenant(verified.tenant().clone()).check_admin()?,
-                    Some(Who::Public | Who::Anyone | Who::Tenant(_) | Who::Either(_)) => {}
-                    None => return Err(Status::unimplemented("this server has no such call")),
-                }
-                let acquired = self.acquire(verified.tenant(), method).await?;
-                (Some(verified), acquired)
+        let (verified, acquired) = if is_private && !is_admin {
+            let client = request.extensions().get().copied();
+            let client = client.ok_or_else(unconnected)?;
+            let headers = request.headers();
+            let scopes = who.map_or(&[][..], Who::scopes);
+            let verified = match request.extensions().get() {
+                Some(signer) => self.keys.verify_signer(signer, client, scopes)?,
+                None => self.keys.authenticate(headers, client, scopes)?,
+            };
+            peer.belongs_to(verified.tenant());
+            match who {
+                Some(Who::Admin) => Caller::Tenant(verified.tenant().clone()).check_admin()?,
+                Some(Who::Public | Who::Anyone | Who::Tenant(_) | Who::Either(_)) => {}
+                None => return Err(Status::unimplemented("this server has no such call")),
             }
-            false => (None, Vec::new()),
+            let acquired = self.acquire(verified.tenant(), method).await?;
+            (Some(verified), acquired)
+        } else {
+            (None, Vec::new())
         };
         let guard = CallGuard {
             // A connection may have only a few public calls at once.
-            _public: match is_private {
-                true => None,
-                false => Some(peer.public_call().ok_or_else(busy)?),
-            },
+            _public: if is_private { None } else { Some(peer.public_call().ok_or_else(busy)?) },
             _call: peer.call(),
             _permits: acquired,
             messages: MessagePermits::default(),
@@ -289,9 +285,10 @@ impl Admission {
             compression,
             json: parts.extensions.remove(),
             max_bytes,
-            remedy: match parts.uri.path().starts_with(SUBMISSION) {
-                true => MAIL_REMEDY,
-                false => OTHER_REMEDY,
+            remedy: if parts.uri.path().starts_with(SUBMISSION) {
+                MAIL_REMEDY
+            } else {
+                OTHER_REMEDY
             },
             shape,
             permits: permits.clone(),

@@ -91,9 +91,10 @@ fn operation(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
     }
     if endpoint.has_body() {
         let in_path: Vec<&str> = endpoint.path_fields().collect();
-        let schema = match in_path.is_empty() {
-            true => schemas.message(&call.input()),
-            false => schemas.object(&call.input(), &in_path),
+        let schema = if in_path.is_empty() {
+            schemas.message(&call.input())
+        } else {
+            schemas.object(&call.input(), &in_path)
         };
         operation["requestBody"] = json!({ "content": { request_type: content(schema) } });
     }

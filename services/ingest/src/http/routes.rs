@@ -92,9 +92,10 @@ pub(super) fn find(method: &Method, path: &str) -> Result<&'static Endpoint, Pro
     let at_path = || ENDPOINTS.iter().filter(|endpoint| endpoint.matches(path));
     at_path().find(|it| it.method == method).ok_or_else(|| {
         let allowed: Vec<&str> = at_path().map(|it| it.method.as_str()).collect();
-        match allowed.is_empty() {
-            true => ProblemDetails::no_route(),
-            false => ProblemDetails::wrong_method(allowed.join(", ")),
+        if allowed.is_empty() {
+            ProblemDetails::no_route()
+        } else {
+            ProblemDetails::wrong_method(allowed.join(", "))
         }
     })
 }

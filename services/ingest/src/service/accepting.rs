@@ -49,10 +49,7 @@ pub(super) async fn agent(
     let counting =
         large.keep_counting(deps.queue.clone(), bodies.clone(), directory.clone(), configured);
     tasks.keep("count the storage of tenants", counting);
-    let contents = match deps.log.is_some() {
-        true => Some(deps.queue.open_contents().await?),
-        false => None,
-    };
+    let contents = if deps.log.is_some() { Some(deps.queue.open_contents().await?) } else { None };
     let keep = |stream| ContentKeeper::start(stream, directory.clone(), &deps.metrics, tasks);
     let contents = contents.map(keep);
     let acceptor = Acceptor {

@@ -77,9 +77,10 @@ impl Access {
         let secret = credentials.password.expose_secret();
         let verified = self.keys.verify(secret, client, &[Scope::Send])?;
         let (tenant, user) = (verified.tenant(), credentials.user.trim());
-        match tenant.as_str().eq_ignore_ascii_case(user) {
-            true => Ok(verified),
-            false => Err(LoginError::WrongUser(tenant.clone())),
+        if tenant.as_str().eq_ignore_ascii_case(user) {
+            Ok(verified)
+        } else {
+            Err(LoginError::WrongUser(tenant.clone()))
         }
     }
 
@@ -89,9 +90,10 @@ impl Access {
         let user = user.trim();
         let is_key = |text: &str| self.keys.is_taken(&digest(text));
         let is_harmless = |address: Address| !is_key(user) && !is_key(address.local());
-        match user.len() < MIN_KEY_LENGTH || user.parse().is_ok_and(is_harmless) {
-            true => user,
-            false => "(hidden, may be an API key)",
+        if user.len() < MIN_KEY_LENGTH || user.parse().is_ok_and(is_harmless) {
+            user
+        } else {
+            "(hidden, may be an API key)"
         }
     }
 }

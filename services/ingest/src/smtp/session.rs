@@ -125,9 +125,10 @@ impl Session {
         }
         self.wrong_passwords += 1;
         let refusal = reply(WRONG_LOGIN, (5, 7, 8), &text);
-        match self.wrong_passwords >= MAX_FAILED_LOGINS {
-            true => Answer::say_and_close(refusal),
-            false => refusal.into(),
+        if self.wrong_passwords >= MAX_FAILED_LOGINS {
+            Answer::say_and_close(refusal)
+        } else {
+            refusal.into()
         }
     }
 

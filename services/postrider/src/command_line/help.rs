@@ -39,9 +39,8 @@ pub(super) fn with_help(root: Command) -> Command {
     // Client commands accept these flags, but do not read the configuration.
     let globals = root.get_arguments().filter(|flag| flag.is_global_set());
     let hidden: Vec<Arg> = globals.map(|flag| flag.clone().hide(true)).collect();
-    let root = root.mut_subcommands(|command| match Client::has_subcommand(command.get_name()) {
-        true => command.args(&hidden),
-        false => command,
+    let root = root.mut_subcommands(|command| {
+        if Client::has_subcommand(command.get_name()) { command.args(&hidden) } else { command }
     });
     let root = lay_out(root, "");
     let template = template(&root);
@@ -73,10 +72,7 @@ fn lay_out_flag(flag: Arg) -> Arg {
 /// The examples of a command. One with subcommands shows only the first three.
 fn examples(command: &Command, path: &str) -> Vec<&'static str> {
     let own = all_examples().filter(|example| format!("{example} ").starts_with(path));
-    match command.has_subcommands() {
-        true => own.take(3).collect(),
-        false => own.collect(),
-    }
+    if command.has_subcommands() { own.take(3).collect() } else { own.collect() }
 }
 
 fn template(root: &Command) -> String {

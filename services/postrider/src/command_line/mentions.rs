@@ -67,18 +67,22 @@ fn is_placeholder(word: &str) -> bool {
 }
 
 fn with_any_values(command: Command) -> Command {
-    let command = command.mut_args(|flag| match flag.get_action().takes_values() {
-        true => flag.value_parser(value_parser!(String)),
-        false => flag,
+    let command = command.mut_args(|flag| {
+        if flag.get_action().takes_values() {
+            flag.value_parser(value_parser!(String))
+        } else {
+            flag
+        }
     });
     command.mut_subcommands(with_any_values)
 }
 
 /// The parser's error. A text may name only the beginning of a command, and may have placeholders.
 fn problem(words: &[String]) -> Option<String> {
-    let command = match words.iter().any(|word| is_placeholder(word)) {
-        true => with_any_values(Cli::command()),
-        false => Cli::command(),
+    let command = if words.iter().any(|word| is_placeholder(word)) {
+        with_any_values(Cli::command())
+    } else {
+        Cli::command()
     };
     let line = std::iter::once("postrider").chain(words.iter().map(String::as_str));
     let error = command.try_get_matches_from(line).err()?;

@@ -63,10 +63,8 @@ fn ignore_empty_variables(command: Command) -> Command {
 }
 
 fn json_by_default(command: Command) -> Command {
-    let command = command.mut_args(|flag| match flag.get_id() == "output" {
-        true => flag.default_value("json"),
-        false => flag,
-    });
+    let command = command
+        .mut_args(|flag| if flag.get_id() == "output" { flag.default_value("json") } else { flag });
     command.mut_subcommands(json_by_default)
 }
 

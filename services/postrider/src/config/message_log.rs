@@ -97,8 +97,9 @@ fn days(text: &str) -> Result<u32, String> {
     let duration = parse_nonzero_duration(text).map_err(|error| error.to_string())?;
     let days = duration.as_secs() / DAY_SECONDS;
     let is_whole = duration.as_secs().is_multiple_of(DAY_SECONDS);
-    match is_whole && (1..=MAX_DAYS).contains(&days) {
-        true => Ok(days as u32),
-        false => Err(format!("must be whole days, from 1d to {MAX_DAYS}d")),
+    if is_whole && (1..=MAX_DAYS).contains(&days) {
+        Ok(days as u32)
+    } else {
+        Err(format!("must be whole days, from 1d to {MAX_DAYS}d"))
     }
 }

@@ -59,10 +59,7 @@ fn keys_below(schema: &Value, table: &Value, prefix: &str) -> Vec<String> {
     for (name, property) in properties(table) {
         let (key, target) = (format!("{prefix}{name}"), resolve(schema, property));
         let below = keys_below(schema, target, &format!("{key}."));
-        match below.is_empty() {
-            true => keys.push(key),
-            false => keys.extend(below),
-        }
+        if below.is_empty() { keys.push(key) } else { keys.extend(below) }
     }
     keys
 }

@@ -96,9 +96,10 @@ impl Statistics {
 
     pub(super) fn print(&self) -> anyhow::Result<()> {
         let Self { log, ledger, .. } = self;
-        let verdict = match self.is_exact() {
-            true => "These statistics match the providers' ledger.".to_owned(),
-            false => format!("The statistics do NOT match: log {log:?}, ledger {ledger:?}."),
+        let verdict = if self.is_exact() {
+            "These statistics match the providers' ledger.".to_owned()
+        } else {
+            format!("The statistics do NOT match: log {log:?}, ledger {ledger:?}.")
         };
         print(format!("\nThe campaign \"{CAMPAIGN}\" in the message log:"))?;
         statistics_page(&self.answer, &[By::Tenant]).text(&verdict).print()

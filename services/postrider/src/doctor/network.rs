@@ -159,18 +159,19 @@ async fn reverse_dns(config: &Config, source: IpAddr, ehlo_name: &str) -> Findin
         let remedy = "Ask the provider of the address for a PTR record, and set delivery.ehlo_name to the same name.";
         return Finding::new(about, Grade::Bad, found, remedy);
     }
-    match records.addresses(&wanted).await.contains(&source) {
-        true => Finding::fine(
+    if records.addresses(&wanted).await.contains(&source) {
+        Finding::fine(
             about,
             format!("the reverse DNS name of {source} is {wanted}, like the EHLO name"),
-        ),
-        false => Finding::new(
+        )
+    } else {
+        Finding::new(
             about,
             Grade::Bad,
             format!(
                 "the reverse DNS name of {source} is {wanted}, but {wanted} has another address"
             ),
             "Publish an A or AAAA record for the name with this address.",
-        ),
+        )
     }
 }

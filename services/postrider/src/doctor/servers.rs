@@ -181,9 +181,10 @@ fn redis_failed(url: &str, error: &HistoryError) -> Finding {
         return Finding::new("redis", Grade::Bad, found, remedy);
     }
     let cause = std::error::Error::source(error).unwrap_or(error);
-    let remedy = match error.is_refused_login() {
-        true => "Put the right password into redis.url: redis://:password@host:port.",
-        false => "Start it, or correct redis.url; a firewall may be in the way.",
+    let remedy = if error.is_refused_login() {
+        "Put the right password into redis.url: redis://:password@host:port."
+    } else {
+        "Start it, or correct redis.url; a firewall may be in the way."
     };
     Finding::new("redis", Grade::Bad, format!("{address}: {cause}"), remedy)
 }

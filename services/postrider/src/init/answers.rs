@@ -51,9 +51,10 @@ impl FromStr for Https {
 impl Answers {
     /// Takes the answers from the flags. On a terminal, asks for the missing ones.
     pub(super) fn collect(args: &InitArgs) -> anyhow::Result<Self> {
-        let answers = match std::io::stdin().is_terminal() {
-            true => Self::ask(args, &mut std::io::stdin().lock(), &mut std::io::stderr())?,
-            false => Self::from_flags(args)?,
+        let answers = if std::io::stdin().is_terminal() {
+            Self::ask(args, &mut std::io::stdin().lock(), &mut std::io::stderr())?
+        } else {
+            Self::from_flags(args)?
         };
         answers.check()?;
         Ok(answers)
@@ -113,27 +114,24 @@ impl Answers {
             }
         };
         // Whoever gives every answer as a flag expects no question.
-        let https = match args.https.is_some() || Self::from_flags(args).is_ok() {
-            true => args.https.unwrap_or(Https::Acme),
-            false => {
-                let question =
-                    "Certificates: acme (from Let's Encrypt, whose terms you accept), own or proxy";
-                ask(question, Some("acme".to_owned()), input, output)?
-            }
+        let https = if args.https.is_some() || Self::from_flags(args).is_ok() {
+            args.https.unwrap_or(Https::Acme)
+        } else {
+            let question =
+                "Certificates: acme (from Let's Encrypt, whose terms you accept), own or proxy";
+            ask(question, Some("acme".to_owned()), input, output)?
         };
-        let relay = match args.relay.is_some() || Self::from_flags(args).is_ok() {
-            true => args.relay.clone(),
-            false => {
-                let question = "Relay for all mail, if port 25 is blocked (host:port)";
-                ask::<Optional<_>>(question, Some("none".to_owned()), input, output)?.0
-            }
+        let relay = if args.relay.is_some() || Self::from_flags(args).is_ok() {
+            args.relay.clone()
+        } else {
+            let question = "Relay for all mail, if port 25 is blocked (host:port)";
+            ask::<Optional<_>>(question, Some("none".to_owned()), input, output)?.0
         };
-        let contact = match args.contact.is_some() || Self::from_flags(args).is_ok() {
-            true => args.contact.clone(),
-            false => {
-                let question = "Your mail address, for notices about problems (or none)";
-                ask::<Optional<_>>(question, None, input, output)?.0
-            }
+        let contact = if args.contact.is_some() || Self::from_flags(args).is_ok() {
+            args.contact.clone()
+        } else {
+            let question = "Your mail address, for notices about problems (or none)";
+            ask::<Optional<_>>(question, None, input, output)?.0
         };
         Ok(Self { domain, hostname, ip, https, relay, contact })
     }

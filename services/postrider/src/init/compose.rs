@@ -80,8 +80,9 @@ pub(super) fn wiring(
 
 /// An entry of `ports`. Podman would take 0.0.0.0 for an address, and forward nothing.
 fn published(outside: SocketAddr, inside: SocketAddr) -> String {
-    match outside.ip().is_unspecified() {
-        true => format!("{}:{}", outside.port(), inside.port()),
-        false => format!("{outside}:{}", inside.port()),
+    if outside.ip().is_unspecified() {
+        format!("{}:{}", outside.port(), inside.port())
+    } else {
+        format!("{outside}:{}", inside.port())
     }
 }

@@ -44,10 +44,7 @@ pub(crate) fn private(dir: &Path) -> anyhow::Result<PathBuf> {
 
 /// Lets only the owner read and write `file`, if it exists.
 pub(super) fn keep_secret(file: &Path) -> anyhow::Result<()> {
-    match file.exists() {
-        true => set_mode(file, 0o600),
-        false => Ok(()),
-    }
+    if file.exists() { set_mode(file, 0o600) } else { Ok(()) }
 }
 
 fn set_mode(path: &Path, mode: u32) -> anyhow::Result<()> {

@@ -31,10 +31,7 @@ pub(crate) struct Playground {
 impl Playground {
     /// Logs only warnings and errors, unless the user has set a filter. Other lines would bury the first commands.
     pub(crate) fn log_filter(log: &Log) -> &str {
-        match log.filter == RawLog::default().filter {
-            true => "warn",
-            false => &log.filter,
-        }
+        if log.filter == RawLog::default().filter { "warn" } else { &log.filter }
     }
 
     /// Fills in the settings that the configuration leaves out.

@@ -60,10 +60,7 @@ pub(crate) fn nats_server(search: Search) -> anyhow::Result<PathBuf> {
         too_old.push(format!("{} is {}.{}", path.display(), version.0, version.1));
     }
     let (major, minor) = MIN_NATS_VERSION;
-    let found = match too_old.is_empty() {
-        true => "found none".to_owned(),
-        false => too_old.join(", "),
-    };
+    let found = if too_old.is_empty() { "found none".to_owned() } else { too_old.join(", ") };
     bail!(
         "no nats-server {major}.{minor} or newer ({found}); {}, or set POSTRIDER_NATS_SERVER to one",
         search.remedy()

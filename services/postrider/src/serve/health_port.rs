@@ -146,14 +146,12 @@ async fn metrics(State(metrics): State<Metrics>) -> Response {
 async fn readiness(State(health): State<Health>) -> (StatusCode, String) {
     let services = health.services();
     let is_ready = services.values().all(|said| *said == Readiness::Ready);
-    let status = match is_ready && !services.is_empty() {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
+    let status = if is_ready && !services.is_empty() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
     };
-    let mut text = match services.is_empty() {
-        true => "starting\n".to_owned(),
-        false => String::new(),
-    };
+    let mut text = if services.is_empty() { "starting\n".to_owned() } else { String::new() };
     for (service, said) in services {
         let _ = match said {
             Readiness::Ready => writeln!(text, "{service}: ready"),

@@ -129,9 +129,10 @@ impl Publisher {
         let Some(mut replacement) = replacement(schedule, at) else {
             return Vec::new();
         };
-        let timer = match at > SystemClock.now() + SOON {
-            true => self.timer(lane, class, replacement.payload.len()).await,
-            false => Timer::Server,
+        let timer = if at > SystemClock.now() + SOON {
+            self.timer(lane, class, replacement.payload.len()).await
+        } else {
+            Timer::Server
         };
         let mut tickets = Tickets::new(lane, class, timer);
         // The calendar does not need the number of jobs.

@@ -54,10 +54,7 @@ impl Publisher {
         payload: Bytes,
         batching: Batching,
     ) -> Result<(), QueueError> {
-        let batching = match Sabotage::ScheduleWithId.is_on() {
-            true => Batching::Single,
-            false => batching,
-        };
+        let batching = if Sabotage::ScheduleWithId.is_on() { Batching::Single } else { batching };
         let lane = self.lanes.lane(to, job);
         let Due { at, waitlist } = due.into();
         let job = WaitingJob { id: job, to: to.clone(), at, payload, batching, waitlist };

@@ -63,18 +63,20 @@ impl StreamSize {
     /// Awaits `ask` only if the estimate is too old. Without an answer, the estimate stays.
     async fn timer(&self, bytes: u64, ask: impl Future<Output = Option<u64>>) -> Timer {
         let mut size = self.0.lock().await;
-        let is_old = match size.reported + size.added > SMALL_STREAM_BYTES {
-            true => size.reported_at.is_none_or(|at| at.elapsed() > LARGE_FOR),
-            false => size.added + bytes > ASK_AFTER_BYTES,
+        let is_old = if size.reported + size.added > SMALL_STREAM_BYTES {
+            size.reported_at.is_none_or(|at| at.elapsed() > LARGE_FOR)
+        } else {
+            size.added + bytes > ASK_AFTER_BYTES
         };
         if is_old {
             let reported = ask.await.unwrap_or(size.reported + size.added);
             *size = Estimate { reported, reported_at: Some(Instant::now()), added: 0 };
         }
         size.added += bytes;
-        match size.reported + size.added > SMALL_STREAM_BYTES {
-            true => Timer::Calendar,
-            false => Timer::Server,
+        if size.reported + size.added > SMALL_STREAM_BYTES {
+            Timer::Calendar
+        } else {
+            Timer::Server
         }
     }
 }

@@ -96,10 +96,7 @@ impl SharedBodies {
         headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, HeaderValue::from(sequence));
         let record = Entry { subject, headers, payload: bits.into() };
         commit::publish_one(&self.jetstream, &record).await?;
-        match have_all_ended {
-            true => self.remove(name).await,
-            false => Ok(()),
-        }
+        if have_all_ended { self.remove(name).await } else { Ok(()) }
     }
 }
 

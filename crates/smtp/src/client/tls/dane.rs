@@ -74,9 +74,10 @@ impl Dane {
         let is_named = |name: &HostName| {
             verify_server_name(&parsed, &name.server_name()).is_ok() || has_common_name(own, name)
         };
-        match self.names.iter().any(is_named) {
-            true => Ok(()),
-            false => Err(VerificationFailure::NameMismatch),
+        if self.names.iter().any(is_named) {
+            Ok(())
+        } else {
+            Err(VerificationFailure::NameMismatch)
         }
     }
 

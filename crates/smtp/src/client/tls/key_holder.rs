@@ -52,9 +52,10 @@ impl ServerCertVerifier for KeyHolder {
             .any(|algorithm| {
                 key.verify_signature(*algorithm, message, signature.signature()).is_ok()
             });
-        match is_valid {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
+        if is_valid {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
         }
     }
 

@@ -140,9 +140,10 @@ fn mailbox(path: &str) -> Option<String> {
         None => split_unqualified(&text(address)?),
     };
     let domain = domain.strip_suffix('.').unwrap_or(&domain);
-    Some(match at.is_none() && domain.is_empty() {
-        true => quote(&local),
-        false => format!("{}@{domain}", quote(&local)),
+    Some(if at.is_none() && domain.is_empty() {
+        quote(&local)
+    } else {
+        format!("{}@{domain}", quote(&local))
     })
 }
 
@@ -194,8 +195,9 @@ fn split_unqualified(text: &str) -> (String, String) {
 fn quote(local: &str) -> String {
     let is_atom =
         |atom: &str| !atom.is_empty() && !atom.contains(|c| " \"(),:;<>@[\\]".contains(c));
-    match local.is_empty() || local.split('.').all(is_atom) {
-        true => local.to_owned(),
-        false => format!("\"{}\"", local.replace('\\', "\\\\").replace('"', "\\\"")),
+    if local.is_empty() || local.split('.').all(is_atom) {
+        local.to_owned()
+    } else {
+        format!("\"{}\"", local.replace('\\', "\\\\").replace('"', "\\\""))
     }
 }

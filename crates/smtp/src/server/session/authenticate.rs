@@ -50,9 +50,10 @@ where
         if self.transaction.is_open() {
             return Err(reply(503, (5, 5, 1), "AUTH is not allowed during a transaction"));
         }
-        match self.usable().offer(Extension::Auth) {
-            true => Ok(()),
-            false => Err(reply(503, (5, 5, 1), "send EHLO first")),
+        if self.usable().offer(Extension::Auth) {
+            Ok(())
+        } else {
+            Err(reply(503, (5, 5, 1), "send EHLO first"))
         }
     }
 

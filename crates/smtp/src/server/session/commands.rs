@@ -59,9 +59,10 @@ where
     /// The extensions that work on this connection.
     fn available(&self) -> Extensions {
         let all = self.settings.extensions;
-        match self.wire.is_encrypted() {
-            true => all,
-            false => all.without(Extension::RequireTls).without(Extension::Auth),
+        if self.wire.is_encrypted() {
+            all
+        } else {
+            all.without(Extension::RequireTls).without(Extension::Auth)
         }
     }
 

@@ -10,12 +10,11 @@ pub(crate) type Lines = Box<dyn BufRead + Send>;
 
 /// Opens `file`, and skips its byte order mark. "-" is standard input.
 pub(crate) fn open(file: &Path) -> anyhow::Result<Lines> {
-    let mut lines: Lines = match file == Path::new("-") {
-        true => Box::new(BufReader::new(std::io::stdin())),
-        false => {
-            let opened = File::open(file).with_context(|| format!("open {}", file.display()))?;
-            Box::new(BufReader::new(opened))
-        }
+    let mut lines: Lines = if file == Path::new("-") {
+        Box::new(BufReader::new(std::io::stdin()))
+    } else {
+        let opened = File::open(file).with_context(|| format!("open {}", file.display()))?;
+        Box::new(BufReader::new(opened))
     };
     let read = lines.fill_buf().with_context(|| format!("read {}", file.display()))?;
     if let Some(kind) = unreadable(read) {

@@ -43,9 +43,8 @@ impl SelectionArgs {
 
 /// The selection in words: "mail of campaign spring of tenant acme".
 pub(crate) fn words(selection: &Selection) -> String {
-    let part = |name: &str, value: &str| match value.is_empty() {
-        true => String::new(),
-        false => format!(" {name} {value}"),
+    let part = |name: &str, value: &str| {
+        if value.is_empty() { String::new() } else { format!(" {name} {value}") }
     };
     let mail = match selection.class() {
         Class::Unspecified => "mail",

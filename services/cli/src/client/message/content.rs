@@ -77,9 +77,6 @@ fn print_text(content: &KeptContent) -> anyhow::Result<()> {
         page.text("").table(&table);
     }
     page.print()?;
-    let body = match content.text.is_empty() {
-        true => &content.html,
-        false => &content.text,
-    };
+    let body = if content.text.is_empty() { &content.html } else { &content.text };
     print(format!("\n{}", body.replace("\r\n", "\n").trim_end()))
 }

@@ -267,14 +267,13 @@ fn exit_code(response: &SubmitResponse) -> u8 {
 }
 
 fn to_text(response: &SubmitResponse) -> String {
-    let replayed = match response.replayed {
-        true => "  (earlier, with the same idempotency key)",
-        false => "",
-    };
+    let replayed =
+        if response.replayed { "  (earlier, with the same idempotency key)" } else { "" };
     let has_any = response.recipients.iter().any(|one| one.error.is_none());
-    let mut text = match has_any {
-        true => format!("accepted {}{replayed}", response.message_id),
-        false => "no recipient was accepted".to_owned(),
+    let mut text = if has_any {
+        format!("accepted {}{replayed}", response.message_id)
+    } else {
+        "no recipient was accepted".to_owned()
     };
     for recipient in &response.recipients {
         let address = &recipient.recipient;

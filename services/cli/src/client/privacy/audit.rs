@@ -90,9 +90,10 @@ async fn list(client: &ApiClient, args: &AuditArgs) -> anyhow::Result<()> {
 
 /// The key of a call: "acme/website", or "ann (admin)".
 pub(crate) fn actor(call: &AuditEntry) -> String {
-    match call.is_admin {
-        true => format!("{} (admin)", call.key_name),
-        false => format!("{}/{}", call.tenant, call.key_name),
+    if call.is_admin {
+        format!("{} (admin)", call.key_name)
+    } else {
+        format!("{}/{}", call.tenant, call.key_name)
     }
 }
 

@@ -166,9 +166,10 @@ async fn put_to_use(client: &ApiClient, args: &SetArgs) -> Result<String, Status
         format!("Mail of the default pool goes through {name} if it is not delivered in time.")
     } else if args.all_mail {
         default.sources = only(name);
-        let others = match known.rules.is_empty() {
-            true => "",
-            false => ", except what the rules in `postrider pool list` match",
+        let others = if known.rules.is_empty() {
+            ""
+        } else {
+            ", except what the rules in `postrider pool list` match"
         };
         format!("All mail goes through {name}{others}.")
     } else {

@@ -93,9 +93,10 @@ fn show(warm_up: &WarmUp) -> anyhow::Result<()> {
         warm_up.source,
         cap.copied().unwrap_or_default()
     ))?;
-    match warm_up.providers.is_empty() {
-        true => Ok(()),
-        false => Page::new().table(&table(&warm_up.providers)).print(),
+    if warm_up.providers.is_empty() {
+        Ok(())
+    } else {
+        Page::new().table(&table(&warm_up.providers)).print()
     }
 }
 
@@ -112,16 +113,10 @@ fn table(providers: &[WarmUpProgress]) -> Table {
     ]);
     for progress in providers {
         let is_warm = progress.daily_cap == 0;
-        let count = |count: u64| match is_warm {
-            true => Cell::new("-"),
-            false => Cell::new(count),
-        };
+        let count = |count: u64| if is_warm { Cell::new("-") } else { Cell::new(count) };
         table.row([
             Cell::new(&progress.provider),
-            match is_warm {
-                true => Cell::toned(Tone::Good, "warm"),
-                false => count(progress.stage.into()),
-            },
+            if is_warm { Cell::toned(Tone::Good, "warm") } else { count(progress.stage.into()) },
             count(progress.daily_cap.into()),
             count(progress.delivered),
             count(progress.refused),

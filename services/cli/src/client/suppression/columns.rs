@@ -186,10 +186,8 @@ impl Columns {
         // Mailgun has a separate column for the code.
         let code = field(line, self.code);
         let words = self.words(line);
-        let reply = match code.starts_with(['4', '5']) {
-            true => format!("{code} {words}"),
-            false => words.to_owned(),
-        };
+        let reply =
+            if code.starts_with(['4', '5']) { format!("{code} {words}") } else { words.to_owned() };
         let refusal = Refusal::read(&reply);
         let has_code = refusal.code.is_some() || refusal.enhanced.is_some();
         (has_code && reply.starts_with(['4', '5'])).then_some(reply)

@@ -91,10 +91,7 @@ fn stopped(totals: &ImportSuppressionsResponse) -> String {
             _ => format!("{count} addresses get {what}"),
         })
         .collect();
-    match lines.is_empty() {
-        true => "no address is suppressed".to_owned(),
-        false => lines.join("\n"),
-    }
+    if lines.is_empty() { "no address is suppressed".to_owned() } else { lines.join("\n") }
 }
 
 fn address_count(count: u64) -> String {

@@ -111,10 +111,7 @@ pub(super) fn still(address: &str, known: &Suppression, tenant: &str) -> String 
     let is_locked = known.origin() == SuppressionOrigin::Administrator
         && known.reason() == SuppressionReason::Manual;
     let key = if known.tenant.is_empty() || is_locked { " with the admin key" } else { "" };
-    let removed = match is_whole_domain(&known.recipient) {
-        true => &known.recipient,
-        false => address,
-    };
+    let removed = if is_whole_domain(&known.recipient) { &known.recipient } else { address };
     let arguments = match shell_operand(removed) {
         operand if removed.starts_with('-') => format!("{scope}{whose} {operand}"),
         operand => format!(" {operand}{scope}{whose}"),

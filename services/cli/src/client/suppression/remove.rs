@@ -78,10 +78,7 @@ async fn remove(client: &ApiClient, args: &RemoveArgs, address: &str) -> Result<
         reason: args.reason.map(SuppressionReason::from).unwrap_or_default().into(),
     };
     let removed = client.suppressions().remove(request).await?;
-    let whose = match args.scope.all_tenants {
-        true => " for all tenants",
-        false => "",
-    };
+    let whose = if args.scope.all_tenants { " for all tenants" } else { "" };
     let answer = match removed.get_ref().removed {
         0 => format!("{address} was not suppressed{whose}"),
         _ => format!("{address} is no longer suppressed{whose}"),
@@ -96,8 +93,5 @@ async fn remove(client: &ApiClient, args: &RemoveArgs, address: &str) -> Result<
     let in_force = known.suppressions.iter();
     let in_force = in_force.filter(|one| !print::has_ended(one, now));
     let still: Vec<String> = in_force.map(|one| print::still(address, one, tenant)).collect();
-    Ok(match still.is_empty() {
-        true => answer,
-        false => still.join("\n"),
-    })
+    Ok(if still.is_empty() { answer } else { still.join("\n") })
 }

@@ -39,13 +39,15 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let selection = suspension.selection.clone().unwrap_or_default();
     // The guard's hold on a backlog selects less than a cancellation would.
     let is_backlog = suspension.accepted_until.is_some();
-    let waiting = match is_by_guard(&suspension) {
-        true => count_paused(&visit, &selection).await,
-        false => count_waiting(&visit, &selection).await,
+    let waiting = if is_by_guard(&suspension) {
+        count_paused(&visit, &selection).await
+    } else {
+        count_waiting(&visit, &selection).await
     };
-    let (tone, verb) = match is_by_guard(&suspension) {
-        true => (Tone::Bad, "The guard has paused"),
-        false => (Tone::Warning, "Somebody has suspended"),
+    let (tone, verb) = if is_by_guard(&suspension) {
+        (Tone::Bad, "The guard has paused")
+    } else {
+        (Tone::Warning, "Somebody has suspended")
     };
     let known = facts([
         ("Waiting", Html::all(waiting.map(|waiting| count(waiting, "message")))),
@@ -64,11 +66,10 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     }
     let may_resume = visit.caller.is_admin || suspension.by_tenant && visit.may(Scope::Send);
     choices.extend(may_resume.then(|| resume_dialog(&visit, &selection, &suspension, waiting)));
-    let note = match may_resume {
-        true => {
-            "Look at the mail first. What you cancel is never sent, and what you resume cannot be called back."
-        }
-        false => "You cannot resume this mail. Ask the operator.",
+    let note = if may_resume {
+        "Look at the mail first. What you cancel is never sent, and what you resume cannot be called back."
+    } else {
+        "You cannot resume this mail. Ask the operator."
     };
     let title = format!("{verb} the mail of the {}", describe(&selection));
     let page = Page::new("Suspended mail")
@@ -135,9 +136,10 @@ fn resume_dialog(
 ) -> Html {
     let mail =
         waiting.map_or_else(|| "The waiting mail".to_owned(), |waiting| count(waiting, "message"));
-    let risk = match is_by_guard(suspension) {
-        true => " Mail to a bad list harms the reputation of all your mail.",
-        false => "",
+    let risk = if is_by_guard(suspension) {
+        " Mail to a bad list harms the reputation of all your mail."
+    } else {
+        ""
     };
     let about = format!(
         "{mail} will be sent now, and cannot be called back.{risk} The reason for the suspension: {}",

@@ -26,9 +26,10 @@ pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &s
     let (key, wanted) =
         (tag(text, "p").unwrap_or_default(), tag(expected, "p").unwrap_or_default());
     let is_pkcs1 = key_type(expected) == "rsa" && wanted.get(RSA_HEADER_LEN..) == Some(&key);
-    let mistake = match key == wanted || is_pkcs1 {
-        true => mistake_in_tags(text, expected),
-        false => Some(mistake_in_key(text, &key, &wanted)),
+    let mistake = if key == wanted || is_pkcs1 {
+        mistake_in_tags(text, expected)
+    } else {
+        Some(mistake_in_key(text, &key, &wanted))
     };
     if let Some(advice) = mistake {
         let quotes = "it has quotes or backslashes in its text; enter the text without them";

@@ -26,10 +26,12 @@ impl Zone {
     fn find<T>(&self, name: &str, read: impl Fn(&str) -> Option<T>) -> Answer<T> {
         let texts = self.0.get(name).cloned().unwrap_or_default();
         let found: Vec<T> = texts.iter().filter_map(|text| read(text)).collect();
-        match found.is_empty() {
-            _ if texts == ["silence"] => Answer::Silence,
-            true => Answer::Missing,
-            false => Answer::Found(found),
+        if texts == ["silence"] {
+            Answer::Silence
+        } else if found.is_empty() {
+            Answer::Missing
+        } else {
+            Answer::Found(found)
         }
     }
 }

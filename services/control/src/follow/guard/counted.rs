@@ -19,9 +19,10 @@ impl<'a> Counted<'a> {
     pub(super) fn of(event: &'a Event, now: Timestamp) -> Option<Self> {
         let outcome = outcome(event)?;
         let occurred_at = api::timestamp_from_wire(event.occurred_at.as_ref()?)?;
-        let sent_at = match event.report_id.is_empty() {
-            true => Some(occurred_at),
-            false => event.delivered_at.as_ref().and_then(api::timestamp_from_wire),
+        let sent_at = if event.report_id.is_empty() {
+            Some(occurred_at)
+        } else {
+            event.delivered_at.as_ref().and_then(api::timestamp_from_wire)
         };
         let provider = event.hop.as_ref().map_or("", |hop| &hop.provider);
         let accepted_at = event.accepted_at.as_ref().and_then(api::timestamp_from_wire);
@@ -65,10 +66,13 @@ pub(super) fn step(event: &Event, readers: &Readers) -> Option<Step> {
     );
     let progress = match (event.kind(), outcome(event)) {
         (EventKind::Accepted, _) if event.next_attempt_at.is_some() => return None,
-        (EventKind::Accepted, _) => match readers.knows(&event.tenant, &event.recipient_key) {
-            true => Progress::Spared,
-            false => Progress::Accepted,
-        },
+        (EventKind::Accepted, _) => {
+            if readers.knows(&event.tenant, &event.recipient_key) {
+                Progress::Spared
+            } else {
+                Progress::Accepted
+            }
+        }
         (EventKind::Deferred, outcome) if is_outage || outcome.is_none() => Progress::Unreachable,
         (_, Some(Outcome::Complaint)) => return None,
         (_, Some(Outcome::DeadAddress)) => Progress::DeadAddress,

@@ -62,11 +62,10 @@ impl Pauses {
         recorded.await.context("record an event")?;
         let Event { tenant, campaign, detail, .. } = event;
         let class = mail.class.map(model::Class::as_str);
-        match finding.is_pause {
-            true => tracing::warn!(tenant, class, campaign, detail, "mail paused by the guard"),
-            false => {
-                tracing::warn!(tenant, class, campaign, detail, "mail is above a line of the guard")
-            }
+        if finding.is_pause {
+            tracing::warn!(tenant, class, campaign, detail, "mail paused by the guard");
+        } else {
+            tracing::warn!(tenant, class, campaign, detail, "mail is above a line of the guard");
         }
         Ok(())
     }
@@ -86,9 +85,10 @@ pub(super) fn order(mail: &Selection, finding: &Finding) -> Order {
 }
 
 fn event(mail: &Selection, finding: &Finding) -> Event {
-    let (kind, name) = match finding.is_pause {
-        true => (EventKind::GuardPaused, "guard_paused"),
-        false => (EventKind::GuardWarned, "guard_warned"),
+    let (kind, name) = if finding.is_pause {
+        (EventKind::GuardPaused, "guard_paused")
+    } else {
+        (EventKind::GuardWarned, "guard_warned")
     };
     let wire = api::selection_to_wire(mail);
     Event {

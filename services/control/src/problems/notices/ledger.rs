@@ -190,9 +190,10 @@ fn tenant(tracked: &TrackedProblem) -> &str {
 
 /// 0 for a tenant's warning, 1 for a tenant's critical problem, and 2 for any problem of the installation.
 fn rank(problem: &Problem) -> usize {
-    match problem.tenant.is_empty() {
-        true => INSTALLATION,
-        false => usize::from(problem.severity() == Severity::Critical),
+    if problem.tenant.is_empty() {
+        INSTALLATION
+    } else {
+        usize::from(problem.severity() == Severity::Critical)
     }
 }
 

@@ -30,9 +30,10 @@ pub(super) fn subject(notice: &Notice) -> String {
 
 pub(super) fn mail(notice: &Notice, reader: &Tenant) -> String {
     let paragraphs = entries(notice).into_iter().map(paragraph);
-    let footer = match reader.is_operator() {
-        true => "You get this mail as an operator of Postrider.".to_owned(),
-        false => format!("You get this mail as a contact of the tenant {reader}."),
+    let footer = if reader.is_operator() {
+        "You get this mail as an operator of Postrider.".to_owned()
+    } else {
+        format!("You get this mail as a contact of the tenant {reader}.")
     };
     let paragraphs = Vec::from_iter(paragraphs).join("\n\n");
     format!(

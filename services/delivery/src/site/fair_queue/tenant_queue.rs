@@ -26,10 +26,7 @@ impl<J: Waiting> TenantQueue<J> {
     }
 
     pub(super) fn deque_for(&mut self, job: &J) -> &mut VecDeque<(J, Instant)> {
-        match job.was_scheduled() {
-            true => &mut self.scheduled,
-            false => &mut self.fresh,
-        }
+        if job.was_scheduled() { &mut self.scheduled } else { &mut self.fresh }
     }
 
     /// The job that came first.
@@ -40,10 +37,7 @@ impl<J: Waiting> TenantQueue<J> {
 
     pub(super) fn pop(&mut self) -> Option<J> {
         let was_scheduled = self.first()?.0.was_scheduled();
-        let from = match was_scheduled {
-            true => &mut self.scheduled,
-            false => &mut self.fresh,
-        };
+        let from = if was_scheduled { &mut self.scheduled } else { &mut self.fresh };
         let (job, _) = from.pop_front()?;
         self.postponable -= usize::from(job.is_postponable());
         Some(job)

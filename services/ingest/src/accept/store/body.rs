@@ -19,9 +19,10 @@ impl Acceptor {
         jobs: usize,
     ) -> Result<StoredContent, Refusal> {
         // Packing large content would hold up other calls, and attachments do not shrink.
-        let (bytes, packing) = match draft.content.len() <= MAX_INLINE_BYTES {
-            true => Packing::pack(&draft.content),
-            false => (draft.content.clone(), Packing::Plain),
+        let (bytes, packing) = if draft.content.len() <= MAX_INLINE_BYTES {
+            Packing::pack(&draft.content)
+        } else {
+            (draft.content.clone(), Packing::Plain)
         };
         if bytes.len().saturating_mul(jobs) <= MAX_INLINE_BYTES {
             return Ok(StoredContent { body: Body::Inline(bytes), packing });

@@ -85,10 +85,7 @@ pub(crate) fn refusal(error: &QueueError) -> Refusal {
 /// Builds a refusal, with a retry delay if a retry can help.
 fn with_retry_hint(reason: Reason, problem: impl Into<String>) -> Refusal {
     let refusal = Refusal::new(reason, problem);
-    match reason == Reason::MessageTooLarge {
-        true => refusal,
-        false => refusal.retry(RETRY_HINT),
-    }
+    if reason == Reason::MessageTooLarge { refusal } else { refusal.retry(RETRY_HINT) }
 }
 
 fn reason(error: &QueueError) -> Reason {

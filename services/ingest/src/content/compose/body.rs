@@ -171,9 +171,10 @@ fn encoded(media_type: &str, content: &[u8]) -> Result<Body, &'static str> {
              it as application/octet-stream",
         );
     }
-    let encoding = match lines.is_ascii() {
-        true => ContentTransferEncoding::SevenBit,
-        false => ContentTransferEncoding::EightBit,
+    let encoding = if lines.is_ascii() {
+        ContentTransferEncoding::SevenBit
+    } else {
+        ContentTransferEncoding::EightBit
     };
     Ok(Body::dangerous_pre_encoded(lines.into_owned(), encoding))
 }

@@ -72,9 +72,10 @@ pub(super) fn guessed_type(file: &Attachment) -> String {
     let is_composite = |name: &str| name.starts_with("message/") || name.starts_with("multipart/");
     let name = guess.filter(|name| !is_composite(name)).unwrap_or("application/octet-stream");
     // Without a charset, text is read as ASCII (RFC 2046 section 4.1.2).
-    match name.starts_with("text/") && str::from_utf8(&file.content).is_ok() {
-        true => format!("{name}; charset=utf-8"),
-        false => name.to_owned(),
+    if name.starts_with("text/") && str::from_utf8(&file.content).is_ok() {
+        format!("{name}; charset=utf-8")
+    } else {
+        name.to_owned()
     }
 }
 

@@ -165,11 +165,10 @@ fn own_message_id(value: &str) -> Result<String, &'static str> {
     let value = value.trim();
     let id = value.strip_prefix('<').and_then(|id| id.strip_suffix('>')).unwrap_or(value);
     let is_plain = id.bytes().all(|byte| byte.is_ascii_graphic() && !b"<>".contains(&byte));
-    match is_plain && is_message_id(format!("<{id}>").as_bytes()) {
-        true => Ok(format!("Message-ID: <{id}>\r\n")),
-        false => {
-            Err("is not a Message-ID; write it in ASCII and without spaces: <4711@shop.example>")
-        }
+    if is_plain && is_message_id(format!("<{id}>").as_bytes()) {
+        Ok(format!("Message-ID: <{id}>\r\n"))
+    } else {
+        Err("is not a Message-ID; write it in ASCII and without spaces: <4711@shop.example>")
     }
 }
 
@@ -269,10 +268,7 @@ fn links(value: &str) -> Result<String, &'static str> {
         // A fold is no part of the link (RFC 2369 section 2).
         let link = &link.lines().map(str::trim).collect::<String>();
         let url = Url::parse(link).map_err(|_| if link.is_ascii() { NONE } else { REMEDY })?;
-        let encoded = match is_plain(link) {
-            true => link.clone(),
-            false => url.to_string(),
-        };
+        let encoded = if is_plain(link) { link.clone() } else { url.to_string() };
         if !is_plain(&encoded) {
             return Err(REMEDY);
         }

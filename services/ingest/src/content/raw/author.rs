@@ -103,9 +103,10 @@ fn salvage(text: &str, sender: Option<&Address>) -> Option<(String, Address)> {
         "" => mailboxes(text).pop().unwrap_or_default().comment,
         name => name.to_owned(),
     };
-    let address = match domain.contains('.') || !domain.is_ascii() {
-        true => Address::accept(&format!("{local}@{domain}")).ok()?,
-        false => sender?.clone(),
+    let address = if domain.contains('.') || !domain.is_ascii() {
+        Address::accept(&format!("{local}@{domain}")).ok()?
+    } else {
+        sender?.clone()
     };
     Some((name, address))
 }

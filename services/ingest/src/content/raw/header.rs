@@ -56,10 +56,7 @@ impl LineEnd {
         let (line, next) = Self::Cr.first_line(raw);
         let (second, _) = Self::Cr.first_line(next);
         let is_bare = !raw[line.len()..raw.len() - next.len()].ends_with(b"\n");
-        match is_bare && (second.is_empty() || field(second).is_some()) {
-            true => Self::Cr,
-            false => Self::Lf,
-        }
+        if is_bare && (second.is_empty() || field(second).is_some()) { Self::Cr } else { Self::Lf }
     }
 
     /// The first line of `text` without its line end, and the text after it.
@@ -108,9 +105,10 @@ fn write_line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
         b'\r' => Some(b' '),
         other => Some(*other),
     }));
-    match out[start..].iter().all(is_space) {
-        true => out.truncate(start),
-        false => out.extend_from_slice(b"\r\n"),
+    if out[start..].iter().all(is_space) {
+        out.truncate(start)
+    } else {
+        out.extend_from_slice(b"\r\n")
     }
 }
 

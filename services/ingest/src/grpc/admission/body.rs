@@ -156,10 +156,7 @@ impl Messages {
     async fn header(&mut self) -> Result<Option<(bool, usize)>, Status> {
         while self.arrived.len() < FRAME_HEADER {
             if !self.read_more().await? {
-                return match self.arrived.is_empty() {
-                    true => Ok(None),
-                    false => Err(cut_off()),
-                };
+                return if self.arrived.is_empty() { Ok(None) } else { Err(cut_off()) };
             }
         }
         let length = [1, 2, 3, 4].map(|index| self.arrived[index]);
@@ -168,9 +165,10 @@ impl Messages {
     }
 
     fn check_length(&self, length: usize) -> Result<(), Status> {
-        match length <= self.reader.max_bytes {
-            true => Ok(()),
-            false => Err(self.reader.too_large(&format!("the call has {length} bytes,"))),
+        if length <= self.reader.max_bytes {
+            Ok(())
+        } else {
+            Err(self.reader.too_large(&format!("the call has {length} bytes,")))
         }
     }
 

@@ -115,10 +115,7 @@ impl Schemas {
                 _ => json!({}),
             },
         };
-        match field.is_list() {
-            true => json!({ "type": "array", "items": item }),
-            false => item,
-        }
+        if field.is_list() { json!({ "type": "array", "items": item }) } else { item }
     }
 
     fn enumeration(&mut self, values: &EnumDescriptor) -> Value {

@@ -65,9 +65,10 @@ fn greylisting_is_no_limit() {
     let bounds = Bounds { ceiling: CEILING, ..BOUNDS };
     let run = Run::counting(120.0, 0.02, bounds, is_retry, |replies, is_retry| {
         replies.passed += 1;
-        match is_retry {
-            true => replies.retries += Counts::of(None, 0),
-            false => replies.first += Counts::of(None, 1),
+        if is_retry {
+            replies.retries += Counts::of(None, 0);
+        } else {
+            replies.first += Counts::of(None, 1);
         }
     });
     run.check(35.0..119.0, CEILING / 2.0, 98.0, 51.0);

@@ -19,9 +19,10 @@ pub(super) fn page(listed: &ListLimitsResponse) -> Page {
         return page;
     }
     page.table(&providers(&listed.providers)).text("");
-    match listed.learned.is_empty() {
-        true => page.text("Nothing has been learned yet."),
-        false => page.toned(Tone::Heading, "Learned").table(&learned(&listed.learned)),
+    if listed.learned.is_empty() {
+        page.text("Nothing has been learned yet.")
+    } else {
+        page.toned(Tone::Heading, "Learned").table(&learned(&listed.learned))
     };
     if listed.more_learned > 0 {
         page.text(&format!("and {} more; name a provider to see them", listed.more_learned));

@@ -110,10 +110,8 @@ fn age(since: Timestamp, now: Timestamp) -> String {
 /// The limit of a row, in words.
 fn limit(row: &TopRow, now: Timestamp) -> String {
     let detail = &row.detail;
-    let with = |text: &str| match detail.is_empty() {
-        true => text.to_owned(),
-        false => format!("{text}: {detail}"),
-    };
+    let with =
+        |text: &str| if detail.is_empty() { text.to_owned() } else { format!("{text}: {detail}") };
     match row.limit() {
         Limit::Unspecified if row.waiting > 0 => "its turn in a worker".to_owned(),
         Limit::Unspecified => "-".to_owned(),

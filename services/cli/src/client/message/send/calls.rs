@@ -31,9 +31,10 @@ pub(super) async fn send_to_all(
         }
         let answer = submit_when_possible(client, request).await;
         if answer.is_err() && index > 0 && !message.dry_run {
-            let again = match message.idempotency_key.is_empty() {
-                true => "remove them before you try again",
-                false => "the same command does not send them again",
+            let again = if message.idempotency_key.is_empty() {
+                "remove them before you try again"
+            } else {
+                "the same command does not send them again"
             };
             print_stderr(format!("the recipients before line {line} have been submitted; {again}"));
         }

@@ -89,9 +89,10 @@ impl<'a> Term<'a> {
             return Some(format!("remove the space after {text}"));
         }
         let correction = self.correction();
-        Some(match Term::new(&correction).is_valid() {
-            true => format!("write {correction} instead of {text}"),
-            false => format!("remove {text} or correct it: it is not valid in SPF"),
+        Some(if Term::new(&correction).is_valid() {
+            format!("write {correction} instead of {text}")
+        } else {
+            format!("remove {text} or correct it: it is not valid in SPF")
         })
     }
 

@@ -149,9 +149,10 @@ impl<'a> Filler<'a> {
     fn field_value(&mut self, text: &str) -> Option<String> {
         self.spend(text.len())?;
         let plain = decoded(text);
-        match self.form.placeholders.are_in(&plain) {
-            true => self.fill(&plain).map(without_empty_links),
-            false => Some(text.to_owned()),
+        if self.form.placeholders.are_in(&plain) {
+            self.fill(&plain).map(without_empty_links)
+        } else {
+            Some(text.to_owned())
         }
     }
 

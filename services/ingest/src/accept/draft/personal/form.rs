@@ -67,9 +67,10 @@ impl Form {
         let has_placeholder = |text: &String| placeholders.are_in(&decoded(text));
         let subjects_differ = has_placeholder(&parts.subject)
             || personalizations.iter().any(|one| !one.subject.is_empty());
-        let reply_to = match parts.reply_to.iter().any(has_placeholder) {
-            true => std::mem::take(&mut parts.reply_to),
-            false => Vec::new(),
+        let reply_to = if parts.reply_to.iter().any(has_placeholder) {
+            std::mem::take(&mut parts.reply_to)
+        } else {
+            Vec::new()
         };
         let own_fields = personalizations.iter().flat_map(|one| &one.headers);
         let marks_bulk =
