@@ -6,8 +6,8 @@ use prost::Message as _;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = "../../proto";
-    let (public, internal) =
-        (protos(root, "postrider/v1")?, protos(root, "postrider/internal/v1")?);
+    let public = protos(root, "postrider/v1")?;
+    let internal = protos(root, "postrider/internal/v1")?;
     let descriptors = protox::compile(&public, [root])?;
     #[allow(
         clippy::disallowed_methods,

@@ -75,7 +75,10 @@ impl Cell {
         let redis = RedisServer::start(&dir.join("redis")).await?;
         config.redis.url.clone_from(&redis.url);
         let ports = free_ports(4)?;
-        let (ingest, dns, mx, smtp) = (ports[0], ports[1], ports[2], ports[3]);
+        let ingest = ports[0];
+        let dns = ports[1];
+        let mx = ports[2];
+        let smtp = ports[3];
         config.ingest.listen = ingest.to_string();
         config.ingest.api_keys = vec![RawApiKey {
             tenant: "bench".into(),

@@ -35,7 +35,8 @@ fn signature_ms() -> anyhow::Result<f64> {
 
 /// Signs once, and returns the milliseconds.
 fn sign(key: &KeyPair) -> Option<f64> {
-    let (mut signature, began) = (vec![0; key.public_modulus_len()], Instant::now());
+    let mut signature = vec![0; key.public_modulus_len()];
+    let began = Instant::now();
     key.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), b"header fields", &mut signature).ok()?;
     Some(began.elapsed().as_secs_f64() * 1000.0)
 }

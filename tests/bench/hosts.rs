@@ -62,8 +62,10 @@ impl Hosts {
         let listener = TcpListener::bind("0.0.0.0:0").await;
         let listener = listener.context("listen for mail")?;
         let port = listener.local_addr().context("read the port")?.port();
-        let (received, tasks) = (Arc::<Received>::default(), Tasks::new(Shutdown::default()));
-        let (counter, sessions) = (Arc::clone(&received), tasks.clone());
+        let received = Arc::<Received>::default();
+        let tasks = Tasks::new(Shutdown::default());
+        let counter = Arc::clone(&received);
+        let sessions = tasks.clone();
         tasks.spawn("hosts", async move {
             loop {
                 let accepted = tokio::select! {
@@ -71,7 +73,8 @@ impl Hosts {
                     () = sessions.shutdown().requested() => return,
                 };
                 if let Ok((client, _)) = accepted {
-                    let (counter, stop) = (Arc::clone(&counter), sessions.shutdown().clone());
+                    let counter = Arc::clone(&counter);
+                    let stop = sessions.shutdown().clone();
                     let tls = tls.clone();
                     sessions.spawn("session", async move {
                         tokio::select! {
@@ -131,8 +134,10 @@ async fn converse(
 ) -> std::io::Result<()> {
     let mut client = BufReader::with_capacity(64 << 10, client);
     let mut said = Vec::new();
-    let (mut line, mut is_content) = (Vec::new(), false);
-    let (mut probe, mut is_signed) = (None, false);
+    let mut line = Vec::new();
+    let mut is_content = false;
+    let mut probe = None;
+    let mut is_signed = false;
     loop {
         line.clear();
         if client.read_until(b'\n', &mut line).await? == 0 {
@@ -144,7 +149,8 @@ async fn converse(
                 continue;
             }
             received.record(probe.take(), is_signed && tls == Tls::Started);
-            (is_content, is_signed) = (false, false);
+            is_content = false;
+            is_signed = false;
             said.extend_from_slice(b"250 2.0.0 taken\r\n");
         } else if line == b"STARTTLS\r\n" {
             return client.write_all(b"220 2.0.0 go ahead\r\n").await;

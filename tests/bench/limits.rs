@@ -87,7 +87,8 @@ pub(crate) async fn run(args: &LimitsArgs) -> anyhow::Result<()> {
     });
     try_join_all(offers).await?;
 
-    let (ledger, log) = (cluster.ledger()?, cluster.log("mailsim")?);
+    let ledger = cluster.ledger()?;
+    let log = cluster.log("mailsim")?;
     println!("| hidden limit | with learning | target | control |\n|---|---|---|---|");
     for row in rows {
         let figures = |learning| {
@@ -113,7 +114,8 @@ async fn offer(
     let mut interval =
         tokio::time::interval(Duration::from_secs(1) / SUBMISSIONS_PER_SECOND as u32);
     interval.set_missed_tick_behavior(MissedTickBehavior::Burst);
-    let (end, mut numbers) = (Instant::now() + time, 0..);
+    let end = Instant::now() + time;
+    let mut numbers = 0..;
     while interval.tick().await < end {
         let tenant = from.split('.').next().unwrap_or_default();
         let to =

@@ -62,7 +62,8 @@ pub(crate) async fn run(args: &LogArgs) -> anyhow::Result<()> {
     std::fs::remove_dir_all(dir.join("nats")).context("remove the queue")?;
     let mut stack = start(dir).await?;
     stack.start_ingest().await?;
-    let (url, key) = (stack.url(), stack.keys()[0].clone());
+    let url = stack.url();
+    let key = stack.keys()[0].clone();
     let client = ServerArgs::new(url.clone(), key.clone()).client()?;
     search(&client, &mail).await?;
     count(&client, &mail).await?;
@@ -97,7 +98,8 @@ async fn write(stack: &mut Stack, mail: &Mail) -> anyhow::Result<()> {
     .await?;
     let writer = stack.service("events")?.pid();
     let database = Child::pid(stack.postgres()?.child());
-    let (began, mut events) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut events = 0;
     for first in (0..mail.messages).step_by(CHUNK) {
         let end = mail.messages.min(first + CHUNK);
         events += publish(&queue, mail, first..end).await?;

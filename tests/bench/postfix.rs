@@ -27,8 +27,9 @@ pub(crate) async fn start(dir: &Path, sink: u16) -> anyhow::Result<Postfix> {
 
 /// Like [`start`], for real mail: Postfix sends over TLS, and OpenDKIM signs with one RSA key. Returns both.
 pub(crate) async fn start_signing(dir: &Path, sink: u16) -> anyhow::Result<(Postfix, Child)> {
-    let (key, settings, port) =
-        (dir.join("dkim.key"), dir.join("opendkim.conf"), free_port()?.port());
+    let key = dir.join("dkim.key");
+    let settings = dir.join("opendkim.conf");
+    let port = free_port()?.port();
     std::fs::write(&key, tests::rsa_key(KeySize::Rsa2048)?).context("write the DKIM key")?;
     let text = format!(
         "Mode s\nDomain {SENDING_DOMAIN}\nSelector bench\nKeyFile {}\nRequireSafeKeys no\n\

@@ -66,7 +66,8 @@ impl Receivers {
         program: &Path,
         processes: Processes,
     ) -> anyhow::Result<Cell> {
-        let (zone, feedback) = (self.dir.join("zone"), free_port()?);
+        let zone = self.dir.join("zone");
+        let feedback = free_port()?;
         let layout = Layout {
             nodes: 1,
             providers: providers(SETS),
@@ -118,7 +119,8 @@ impl Receivers {
 
     /// Sends one newsletter to `recipients` with `postrider send`, and waits until it has arrived.
     pub(crate) async fn by_csv(&self, recipients: usize, cell: &Cell) -> anyhow::Result<Figures> {
-        let (domains, file) = (domains(), self.dir.join("readers.csv"));
+        let domains = domains();
+        let file = self.dir.join("readers.csv");
         let line = |n: usize| format!("load{n}@{},Reader {n},{n}\n", domains[n % domains.len()]);
         let lines: String = (0..recipients).map(line).collect();
         std::fs::write(&file, format!("email,name,id\n{lines}")).context("write the recipients")?;

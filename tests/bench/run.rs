@@ -61,14 +61,16 @@ pub(crate) async fn through(
 ) -> anyhow::Result<Figures> {
     let before = sink.count()?;
     let wanted = before + load.messages;
-    let (system_before, sink_before) = (meter::cpu(system)?, sink.cpu()?);
+    let system_before = meter::cpu(system)?;
+    let sink_before = sink.cpu()?;
     let ended_before = meter::cpu_of_ended()?;
     let output = dir.join("load.log");
     let _ = std::fs::remove_file(&output);
     let began = Instant::now();
     let mut loader = Child::start("load", &mut loader, &output)?;
     let mut sampled = began;
-    let (mut memory, mut submitted): (f64, _) = (0.0, None);
+    let mut memory: f64 = 0.0;
+    let mut submitted = None;
     while sink.count()? < wanted {
         if submitted.is_none() && loader.has_ended() {
             submitted = Some(began.elapsed());

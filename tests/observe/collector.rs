@@ -25,7 +25,8 @@ impl RealCollector {
     /// Starts a collector that writes metrics to the Prometheus at the address `prometheus`.
     pub(crate) async fn start(dir: &Path, prometheus: &str) -> anyhow::Result<Self> {
         let (traces, url) = Collector::start().await?;
-        let (grpc, http) = (free_port()?.to_string(), free_port()?.to_string());
+        let grpc = free_port()?.to_string();
+        let http = free_port()?.to_string();
         let mut command = Command::new(checkout().join(".tools/bin/otelcol"));
         command
             .arg("--config")

@@ -64,7 +64,8 @@ async fn compare(
     let clusters = try_join_all(programs.map(demo::start)).await?;
     let named: Vec<_> = INSTALLATIONS.iter().map(|(name, _)| *name).zip(&clusters).collect();
     let running = Prometheus::start(dir, listen, &named).await?;
-    let (prometheus, began) = (&running, now());
+    let prometheus = &running;
+    let began = now();
     let watch = async |(name, pause), cluster| {
         let jobs: Vec<String> = suffixes.iter().map(|suffix| format!("{name}{suffix}")).collect();
         // An increase needs a sample from before the first message.
@@ -129,7 +130,8 @@ async fn shows(
             let shown: f64 = rows.flat_map(|row| &row.points).map(|(_, value)| value).sum();
             let (is_true, values) = seen.entry((title, provider)).or_insert((false, [0.0; 2]));
             if !*is_true {
-                (*is_true, *values) = ((shown - truth).abs() <= truth * TOLERANCE, [shown, truth]);
+                *is_true = (shown - truth).abs() <= truth * TOLERANCE;
+                *values = [shown, truth];
             }
         }
         Ok(seen.values().all(|(is_true, _)| *is_true).then_some(()))

@@ -96,7 +96,8 @@ async fn add_webhook(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// Sends the mail for outlook through a proxy, whose warm-up has a cap that is never reached.
 async fn start_proxy(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let (listen, password) = (free_port()?, cluster.file("password"));
+    let listen = free_port()?;
+    let password = cluster.file("password");
     std::fs::write(&password, "the-password-of-the-proxy")?;
     let mx_port = cluster.stack()?.mx_port();
     cluster.reconfigure(|config| {
@@ -149,7 +150,8 @@ pub(crate) async fn send_for(
 ) -> anyhow::Result<Vec<String>> {
     let mut accepted = Vec::new();
     let tenants = [cluster.api(0)?, cluster.api(1)?];
-    let (until, mut rounds) = (Instant::now() + time, interval(pause));
+    let until = Instant::now() + time;
+    let mut rounds = interval(pause);
     for round in 0.. {
         rounds.tick().await;
         if Instant::now() >= until {

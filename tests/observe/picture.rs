@@ -38,7 +38,8 @@ struct Drawn {
 pub(crate) fn draw(dashboard: &Dashboard, panels: &[Shown<'_>], range: (f64, f64)) -> String {
     let places = dashboard.places();
     let lines = places.iter().map(|place| place.y + place.height).max();
-    let (width, height) = (PAGE as f64 * COLUMN, lines.unwrap_or_default() as f64 * LINE + HEAD);
+    let width = PAGE as f64 * COLUMN;
+    let height = lines.unwrap_or_default() as f64 * LINE + HEAD;
     let mut page = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" height=\"{height}\" \
          font-family=\"sans-serif\" font-size=\"11\" fill=\"#ccccdc\">\n<rect width=\"100%\" height=\"100%\" fill=\"#111217\"/>\n\
@@ -52,8 +53,10 @@ pub(crate) fn draw(dashboard: &Dashboard, panels: &[Shown<'_>], range: (f64, f64
 }
 
 fn panel(shown: &Shown<'_>, place: Place, range: (f64, f64)) -> String {
-    let (x, y) = (place.x as f64 * COLUMN, place.y as f64 * LINE + HEAD);
-    let (width, height) = (place.width as f64 * COLUMN - GAP, place.height as f64 * LINE - GAP);
+    let x = place.x as f64 * COLUMN;
+    let y = place.y as f64 * LINE + HEAD;
+    let width = place.width as f64 * COLUMN - GAP;
+    let height = place.height as f64 * LINE - GAP;
     let mut drawn = format!(
         "<g transform=\"translate({x} {y})\"><rect width=\"{width}\" height=\"{height}\" rx=\"2\" fill=\"#181b1f\" stroke=\"#2c2f36\"/>\n\
          <text x=\"8\" y=\"17\" font-size=\"13\" font-weight=\"bold\">{}</text>\n",
@@ -61,14 +64,16 @@ fn panel(shown: &Shown<'_>, place: Place, range: (f64, f64)) -> String {
     );
     let lines = lines(shown);
     if lines.is_empty() {
-        let (x, y) = (width / 2.0, height / 2.0);
+        let x = width / 2.0;
+        let y = height / 2.0;
         let _ = writeln!(
             drawn,
             "<text x=\"{x}\" y=\"{y}\" text-anchor=\"middle\" fill=\"#888\">No data</text>"
         );
     } else if shown.panel.form == Form::Number {
         let value = lines[0].points.last().map_or(0.0, |(_, value)| *value);
-        let (x, y) = (width / 2.0, height / 2.0 + 20.0);
+        let x = width / 2.0;
+        let y = height / 2.0 + 20.0;
         let _ = writeln!(
             drawn,
             "<text x=\"{x}\" y=\"{y}\" text-anchor=\"middle\" font-size=\"32\">{}</text>",
@@ -102,8 +107,10 @@ fn named(legend: &str, labels: &Value) -> String {
 
 fn plot(lines: &[Drawn], unit: &str, (width, height): (f64, f64), range: (f64, f64)) -> String {
     let rows = lines.len().min(ROWS) + usize::from(lines.len() > ROWS);
-    let (left, top) = (64.0, 28.0);
-    let (right, bottom) = (width - 10.0, height - 26.0 - rows as f64 * ROW);
+    let left = 64.0;
+    let top = 28.0;
+    let right = width - 10.0;
+    let bottom = height - 26.0 - rows as f64 * ROW;
     let values = lines.iter().flat_map(|line| &line.points);
     let step = step(values.map(|(_, value)| *value).fold(0.0, f64::max));
     let most = 4.0 * step;
@@ -125,7 +132,8 @@ fn plot(lines: &[Drawn], unit: &str, (width, height): (f64, f64), range: (f64, f
     }
     for (number, line) in lines.iter().enumerate() {
         let colour = COLOURS[number % COLOURS.len()];
-        let (mut path, mut last) = (String::new(), f64::NEG_INFINITY);
+        let mut path = String::new();
+        let mut last = f64::NEG_INFINITY;
         for point in &line.points {
             let (x, y) = place(*point);
             // Where values are missing, so is the line.
@@ -152,7 +160,8 @@ fn plot(lines: &[Drawn], unit: &str, (width, height): (f64, f64), range: (f64, f
 /// A line of the table: the name, the last value and the largest.
 fn row(line: &Drawn, colour: &str, unit: &str, (width, y): (f64, f64)) -> String {
     let values = line.points.iter().map(|(_, value)| *value);
-    let (last, most) = (values.clone().next_back(), values.fold(0.0, f64::max));
+    let last = values.clone().next_back();
+    let most = values.fold(0.0, f64::max);
     format!(
         "<rect x=\"8\" y=\"{}\" width=\"10\" height=\"3\" fill=\"{colour}\"/><text x=\"22\" y=\"{y}\">{}</text>\
          <text x=\"{}\" y=\"{y}\" text-anchor=\"end\">last {}</text><text x=\"{}\" y=\"{y}\" text-anchor=\"end\">max {}</text>\n",

@@ -68,7 +68,8 @@ impl Prometheus {
         query: &str,
         (from, until): (f64, f64),
     ) -> anyhow::Result<Vec<Series>> {
-        let (from, until) = (from.to_string(), until.to_string());
+        let from = from.to_string();
+        let until = until.to_string();
         let mut question = url::form_urlencoded::Serializer::new(String::new());
         let question = question
             .append_pair("start", &from)

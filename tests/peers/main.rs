@@ -89,7 +89,8 @@ async fn what_postfix_sends_back_is_told() -> anyhow::Result<()> {
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
     let dir = tempfile::tempdir()?;
-    let (port, bounces) = (cluster.stack()?.mx_port(), cluster.stack()?.feedback_address()?);
+    let port = cluster.stack()?.mx_port();
+    let bounces = cluster.stack()?.feedback_address()?;
     let peer = Peer::start_sending("postfix", dir.path(), port, Some(bounces)).await?;
     let api = cluster.api(0)?;
     let letters = (0..count()).map(|number| letter(&format!("m{number}@postfix.example")));

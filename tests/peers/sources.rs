@@ -75,15 +75,18 @@ async fn a_killed_proxy_loses_nothing_and_returns() -> anyhow::Result<()> {
         },
     );
     let mut cluster = setup.start_with(0).await?;
-    let (first, second): (IpAddr, IpAddr) = ("127.0.9.1".parse()?, "127.0.0.1".parse()?);
-    let (first_at, second_at) = (free_port()?, SocketAddr::new(second, free_port()?.port()));
+    let first: IpAddr = "127.0.9.1".parse()?;
+    let second: IpAddr = "127.0.0.1".parse()?;
+    let first_at = free_port()?;
+    let second_at = SocketAddr::new(second, free_port()?.port());
     let microsocks = start_microsocks(&cluster, first_at, first).await?;
     let dante = start_dante(&cluster, second_at).await?;
     with_login(&cluster, &format!("source set first --proxy {first_at}"), PASSWORD).await?;
     cluster.administer(&format!("source set second --proxy {second_at}")).await?;
     cluster.administer("pool set default first=1000 second").await?;
     cluster.stack()?.start_worker("worker")?;
-    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
     let mail = (0..MESSAGES).map(|n| letter(&format!("m{n}@gmail.example")));
     submit_all(&api, mail, |answer| books.accepted(answer)).await?;
     eventually("mail flows", PATIENCE, async || Ok((cluster.ledger()?.len() > 200).then_some(())))
@@ -143,8 +146,11 @@ async fn start_microsocks(
 
 /// It sends from the address that it listens on.
 async fn start_dante(cluster: &Cluster, listen: SocketAddr) -> anyhow::Result<Child> {
-    let (file, pid) = (cluster.file("danted.conf"), cluster.file("danted.pid"));
-    let (address, port, all) = (listen.ip(), listen.port(), "{ from: 127.0.0.0/8 to: 0.0.0.0/0 }");
+    let file = cluster.file("danted.conf");
+    let pid = cluster.file("danted.pid");
+    let address = listen.ip();
+    let port = listen.port();
+    let all = "{ from: 127.0.0.0/8 to: 0.0.0.0/0 }";
     let text = format!(
         "logoutput: stderr\ninternal: {address} port = {port}\nexternal: {address}\nclientmethod: none\n\
          socksmethod: none\nuser.unprivileged: nobody\nclient pass {all}\nsocks pass {all}\n"

@@ -197,14 +197,16 @@ async fn accept_until_cut(
     let mut cut_at = known + (part * rand::rng().random_range(CUT_AFTER)) as usize;
     let api = cluster.api(0)?;
     let submit = |number: u32| {
-        let (api, (to, size)) = (api.clone(), mail(number));
+        let api = api.clone();
+        let (to, size) = mail(number);
         async move { api.submit(letter_of(size, &to)).await.map(|_| to) }
     };
     let numbers = cut * NUMBERS..(cut + 1) * NUMBERS;
     eventually("messages are accepted", TIMEOUT, async || Ok(submit(numbers.start).await.ok()))
         .await?;
     let mut answers = stream::iter(numbers.skip(1).map(submit)).buffer_unordered(IN_FLIGHT);
-    let (mut is_cut, began) = (false, Instant::now());
+    let mut is_cut = false;
+    let began = Instant::now();
     while let Some(answer) = answers.next().await {
         ensure!(
             is_cut || began.elapsed() < TIMEOUT,
@@ -273,7 +275,8 @@ fn mail(number: u32) -> (String, usize) {
 /// How many batches of deferred jobs the queue holds, and how many parts of bodies.
 async fn set_aside(url: &str) -> anyhow::Result<(usize, u64)> {
     let (context, names) = streams(url).await?;
-    let (mut batches, mut bodies) = (0, 0);
+    let mut batches = 0;
+    let mut bodies = 0;
     for name in names {
         let stream = context.get_stream(&name).await.context("find a stream")?;
         if name == "BODIES" {
@@ -302,12 +305,14 @@ async fn arrived(
     accepted: &HashSet<String>,
     opens: Instant,
 ) -> anyhow::Result<HashSet<String>> {
-    let (mut known, mut since) = (0, opens);
+    let mut known = 0;
+    let mut since = opens;
     eventually("mail has arrived", TIMEOUT, async || {
         let arrived: HashSet<String> =
             cluster.ledger()?.into_iter().map(|entry| entry.recipient).collect();
         if arrived.len() != known {
-            (known, since) = (arrived.len(), opens.max(Instant::now()));
+            known = arrived.len();
+            since = opens.max(Instant::now());
         }
         let all = accepted.is_subset(&arrived);
         Ok((all || since.elapsed() > QUIET).then_some(arrived))

@@ -63,7 +63,9 @@ fn said(message: &StreamMessage) -> Vec<(String, String)> {
     let events =
         api::decode_batch(queue::decompress_events(message.payload.clone())).unwrap_or_default();
     let shown = events.into_iter().map(|event| {
-        let (kind, job, attempt) = (event.kind(), &event.job_id, event.attempt);
+        let kind = event.kind();
+        let job = &event.job_id;
+        let attempt = event.attempt;
         let shown = format!("{} of job {job}, attempt {attempt}", kind.as_str_name());
         (event.recipient, shown)
     });

@@ -99,7 +99,8 @@ impl Books {
         if event.at_submission {
             return;
         }
-        let (kind, is_reported) = (event.kind(), !event.report_id.is_empty());
+        let kind = event.kind();
+        let is_reported = !event.report_id.is_empty();
         let record = self.jobs.entry(event.job_id).or_default();
         record.message = event.message_id;
         record.recipient = event.recipient;

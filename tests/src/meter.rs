@@ -52,7 +52,8 @@ pub fn memory_mb(roots: &[u32]) -> anyhow::Result<f64> {
 /// The median of `values`.
 pub fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
-    let (low, high) = (values.len().checked_sub(1)? / 2, values.len() / 2);
+    let low = values.len().checked_sub(1)? / 2;
+    let high = values.len() / 2;
     Some(f64::midpoint(values[low], values[high]))
 }
 

@@ -87,7 +87,9 @@ fn order(etc: &Path, verb: &str) -> anyhow::Result<()> {
 
 /// Creates the instance's directories and files, and returns the path of its configuration.
 fn lay_out(dir: &Path, port: u16, relaying: &str) -> anyhow::Result<PathBuf> {
-    let (etc, queue, data) = (dir.join("etc"), dir.join("queue"), dir.join("data"));
+    let etc = dir.join("etc");
+    let queue = dir.join("queue");
+    let data = dir.join("data");
     for made in [&etc, &data, &queue.join("etc")] {
         std::fs::create_dir_all(made).with_context(|| format!("create {}", made.display()))?;
     }
@@ -117,7 +119,9 @@ fn lay_out(dir: &Path, port: u16, relaying: &str) -> anyhow::Result<PathBuf> {
 
 /// The shipped settings first, then ours.
 fn main_cf(queue: &Path, data: &Path, log: &Path) -> String {
-    let (queue, data, log) = (queue.display(), data.display(), log.display());
+    let queue = queue.display();
+    let data = data.display();
+    let log = log.display();
     format!(
         "smtpd_banner = $myhostname ESMTP $mail_name (Debian/GNU)\n\
          biff = no\n\

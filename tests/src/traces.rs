@@ -162,7 +162,8 @@ pub async fn greylisted_once(cluster: &Cluster, collector: &Collector) -> anyhow
     let told = without_second_connection(&told);
     ensure!(told == GREYLISTED_ONCE, "{told}instead of\n{GREYLISTED_ONCE}");
     let mut attempts = spans.iter().filter(|span| span.name == "attempt");
-    let (first, second) = (attempts.next(), attempts.next());
+    let first = attempts.next();
+    let second = attempts.next();
     let (first, second) = first.zip(second).context("two attempts")?;
     ensure!(
         first.end_time_unix_nano <= second.start_time_unix_nano && has_failed(first),

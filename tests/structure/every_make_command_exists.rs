@@ -16,7 +16,8 @@ fn every_make_command_in_a_text_exists() -> anyhow::Result<()> {
     let described = makefile.lines().filter(|line| line.contains(" ## "));
     let rules: BTreeSet<&str> =
         described.filter_map(|line| Some(line.split_once(':')?.0)).collect();
-    let (mut count, mut unknown) = (0, Vec::new());
+    let mut count = 0;
+    let mut unknown = Vec::new();
     for folder in [".", ".ci", ".github"] {
         for file in files(&checkout(folder))? {
             // Pictures and other binary files have no commands.

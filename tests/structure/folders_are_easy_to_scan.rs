@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use crate::sources::{entries, rust_files};
-use crate::workspace::{checkout, members};
+use crate::sources::{all_rust_files, entries};
 
 /// The maximum number of entries in a folder. `x.rs` and `x/` count as one.
 const MAX_ENTRIES: usize = 20;
@@ -34,12 +33,4 @@ fn there_is_no_mod_rs() -> anyhow::Result<()> {
     files.retain(|file| file.ends_with("mod.rs"));
     assert!(files.is_empty(), "use x.rs beside x/ for {files:#?}");
     Ok(())
-}
-
-fn all_rust_files() -> anyhow::Result<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    for member in members()? {
-        files.extend(rust_files(&checkout(&member.folder))?);
-    }
-    Ok(files)
 }

@@ -153,7 +153,8 @@ fn first_segments(text: &str) -> Vec<String> {
     if !text.starts_with('{') {
         return vec![first_word(text).to_owned()];
     }
-    let (mut segments, mut nesting) = (Vec::new(), 0);
+    let mut segments = Vec::new();
+    let mut nesting = 0;
     for (at, character) in text.char_indices() {
         match character {
             '{' => nesting += 1,

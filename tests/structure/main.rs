@@ -3,6 +3,7 @@
 mod dashboards_name_what_is_measured;
 mod every_make_command_exists;
 mod every_member_has_its_paragraph;
+mod every_name_has_its_own_let;
 mod folders_are_easy_to_scan;
 mod folders_depend_one_way;
 mod sources;

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
+use crate::workspace::{checkout, members};
+
 /// The entries of `folder`, without hidden ones and build output.
 pub(crate) fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut entries = Vec::new();
@@ -26,6 +28,15 @@ pub(crate) fn rust_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
         } else if entry.extension().is_some_and(|extension| extension == "rs") {
             files.push(entry);
         }
+    }
+    Ok(files)
+}
+
+/// The `.rs` files of all packages.
+pub(crate) fn all_rust_files() -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for member in members()? {
+        files.extend(rust_files(&checkout(&member.folder))?);
     }
     Ok(files)
 }

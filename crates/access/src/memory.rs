@@ -259,7 +259,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_tenant_leaves_room_for_others() {
         let memory = Memory::new(ByteSize(512 << 20));
-        let (acme, globex) = (tenant("acme"), tenant("globex"));
+        let acme = tenant("acme");
+        let globex = tenant("globex");
         let largest = Memory::largest_call(ByteSize(512 << 20));
         let permit = memory.in_progress(&acme, largest, 0).await;
         let refused = or_busy(memory.in_progress(&acme, largest, 0)).await;
@@ -281,7 +282,8 @@ mod tests {
     #[tokio::test]
     async fn a_message_that_takes_long_to_build_delays_no_other() {
         let memory = Memory::new(ByteSize(512 << 20));
-        let (acme, globex) = (tenant("acme"), tenant("globex"));
+        let acme = tenant("acme");
+        let globex = tenant("globex");
         let (built, waits) = std::sync::mpsc::channel::<()>();
         let long = memory.compute(&acme, move || waits.recv_timeout(Duration::from_secs(10)));
         tokio::pin!(long);

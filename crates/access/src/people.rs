@@ -49,7 +49,8 @@ impl People {
 
     /// The tenant and the role of `record`, unless that tenant was removed or this build does not know the role.
     pub fn in_force(&self, record: &RoleRecord) -> Option<(Tenant, Role)> {
-        let (tenant, role): (Tenant, Role) = (record.tenant.parse().ok()?, record.role());
+        let tenant: Tenant = record.tenant.parse().ok()?;
+        let role: Role = record.role();
         let added_at = api::timestamp_from_wire(record.added_at.as_ref()?)?;
         let has_ended = self.directory.was_removed_since(&tenant, added_at);
         (role != Role::Unspecified && !has_ended).then_some((tenant, role))
@@ -73,7 +74,8 @@ impl People {
         clock: &dyn Clock,
         check: impl Fn(&Session) -> Result<(), ApiKeyError>,
     ) -> ApiKeyError {
-        let (id, mut changes) = (person_id(session.name.as_str()), self.records.changes());
+        let id = person_id(session.name.as_str());
+        let mut changes = self.records.changes();
         loop {
             let now = clock.now();
             let Some(current) = self.find(&id, session.digest, now) else {

@@ -18,7 +18,8 @@ impl BlocklistStatus {
 
     /// The result of `domain`, also if `domains` leaves it out. Its state is unspecified if it was not checked.
     pub fn of_domain(&self, domain: &SendingDomain) -> BlocklistResult {
-        let (name, tenant) = (domain.name.to_string(), domain.tenant.to_string());
+        let name = domain.name.to_string();
+        let tenant = domain.tenant.to_string();
         let mut results = self.domains.iter();
         if let Some(result) = results.find(|result| result.name == name && result.tenant == tenant)
         {

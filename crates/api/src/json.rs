@@ -346,7 +346,8 @@ fn read_enum(values: &EnumDescriptor, json: &Value) -> Result<Field, JsonError> 
     let found = found.map(|value| Field::EnumNumber(value.number()));
     found.ok_or_else(|| {
         let known: Vec<String> = values.values().filter_map(|it| short_name(&it)).collect();
-        let (given, known) = (json.to_string(), known.join(", "));
+        let given = json.to_string();
+        let known = known.join(", ");
         JsonError::new(format!("unknown value {given:.64}; use one of: {known}"))
     })
 }

@@ -13,13 +13,15 @@ use crate::v1;
 /// had expired.
 pub fn take_details(event: &mut v1::Event) -> Option<JobDetails> {
     let accepted_at = timestamp_from_wire(event.accepted_at.as_ref()?)?;
-    let (message_id, class) = (event.message_id.parse().ok()?, class_from_wire(event.class)?);
+    let message_id = event.message_id.parse().ok()?;
+    let class = class_from_wire(event.class)?;
     let key = take(&mut event.recipient_key);
     let key = key[..].try_into().ok();
     let key = key.filter(|_| !event.recipient.is_empty());
     let is_accepted = event.kind() == v1::EventKind::Accepted;
     let send_at = event.next_attempt_at.filter(|_| is_accepted);
-    (event.accepted_at, event.class) = (None, 0);
+    event.accepted_at = None;
+    event.class = 0;
     event.message_id.clear();
     Some(JobDetails {
         message_id,

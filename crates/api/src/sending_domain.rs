@@ -64,7 +64,9 @@ pub fn encode_domain_event(domain: &SendingDomain) -> Option<Vec<u8>> {
         DomainState::Verified => v1::EventKind::DomainVerified,
         DomainState::Degraded => v1::EventKind::DomainDegraded,
     };
-    let (name, since, state) = (&domain.name, domain.since.as_millisecond(), domain.state);
+    let name = &domain.name;
+    let since = domain.since.as_millisecond();
+    let state = domain.state;
     let event = v1::Event {
         id: format!("{name}:{since}:{state}"),
         kind: kind.into(),
@@ -83,7 +85,8 @@ fn fault_to_wire(fault: &DnsFault) -> internal::DnsFault {
         DnsPart::ReturnPath => internal::DnsPart::ReturnPath,
         DnsPart::Dmarc => internal::DnsPart::Dmarc,
     };
-    let (part, text) = (part.into(), fault.text.clone());
+    let part = part.into();
+    let text = fault.text.clone();
     internal::DnsFault { part, text }
 }
 

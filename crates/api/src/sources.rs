@@ -80,7 +80,8 @@ pub fn source_from_wire(
 ) -> Result<SourceRecord, FieldError> {
     let reserved = "is reserved for the source in the workers' configuration; choose another";
     check(wire.name != DEFAULT_NAME, "name", reserved)?;
-    let (name, way) = (parse("name", &wire.name)?, way(wire)?);
+    let name = parse("name", &wire.name)?;
+    let way = way(wire)?;
     let username = &wire.username;
     let is_plain = username.len() <= MAX_USERNAME_BYTES && !username.contains(char::is_control);
     let plain = "must be at most 255 bytes without control characters";
@@ -166,7 +167,8 @@ pub fn pool_from_wire(wire: &v1::Pool) -> Result<Pool, FieldError> {
     check(has_sources, "sources", "must have 1 to 256 sources")?;
     let mut members: Vec<PoolMember> = Vec::new();
     for member in &wire.sources {
-        let (source, weight) = (parse("sources", &member.source)?, member.weight.max(1));
+        let source = parse("sources", &member.source)?;
+        let weight = member.weight.max(1);
         check(weight <= MAX_WEIGHT, "sources", "a weight must be from 1 to 1000")?;
         if members.iter().any(|earlier| earlier.source == source) {
             return Err(invalid("sources", format!("{source} is listed twice; list it once")));

@@ -182,7 +182,9 @@ mod tests {
     #[test]
     fn an_api_key_that_is_not_understood_opens_nothing() {
         let wire = || internal::ApiKeyRecord::decode(&encode_api_key(&key())[..]).unwrap();
-        let (mut newer, mut unknown, mut odd) = (wire(), wire(), wire());
+        let mut newer = wire();
+        let mut unknown = wire();
+        let mut odd = wire();
         newer.version = VERSION + 1;
         unknown.scopes.push(99);
         odd.networks.push("everywhere".into());

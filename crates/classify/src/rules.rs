@@ -234,11 +234,13 @@ mod tests {
 
     #[test]
     fn every_wording_of_a_limit_names_that_limit() {
-        let (classifier, file) = (Classifier::builtin().unwrap(), file());
+        let classifier = Classifier::builtin().unwrap();
+        let file = file();
         for limit in &file.limit {
             for (phrase, wording) in &limit.says {
                 let refusal = Refusal::read(wording);
-                let (line, phrase) = (plain(&refusal), expression(phrase, &file.words));
+                let line = plain(&refusal);
+                let phrase = expression(phrase, &file.words);
                 assert!(compile(&phrase).unwrap().is_match(line.as_bytes()), "{phrase}: {line}");
                 assert_eq!(classifier.limited(&refusal), limit.limits, "{wording}");
             }

@@ -169,7 +169,8 @@ fn parameter(header: &str, wanted: &str) -> Option<String> {
 
 /// Splits `text` at its closing quote. Browsers and many libraries write a quote as `%22`, and others as `\"`.
 fn unquoted(text: &str) -> (String, &str) {
-    let (mut value, mut rest) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut rest = text.chars();
     while let Some(c) = rest.next().filter(|c| *c != '"') {
         let is_escape = c == '\\' && rest.as_str().starts_with(['"', '\\']);
         value.extend(if is_escape { rest.next() } else { Some(c) });

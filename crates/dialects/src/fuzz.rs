@@ -63,7 +63,9 @@ pub fn fuzz_signatures(input: &[u8]) {
     let mut lines = input.split(|byte| *byte == b'\n');
     let mut next = |start: &str| [start.as_bytes(), lines.next().unwrap_or_default()].concat();
     let signed = next("AWS4-HMAC-SHA256 Credential=id/19700101/r/ses/aws4_request, ");
-    let (uri, date, host) = (next("/"), next("19700101T00"), next(""));
+    let uri = next("/");
+    let date = next("19700101T00");
+    let host = next("");
     let headers = [("authorization", &signed[..]), ("x-amz-date", &date), ("host", &host)];
     let signature =
         head("POST", &uri, &headers).map(|head| Signature::of(&head, Timestamp::UNIX_EPOCH));
@@ -78,7 +80,8 @@ fn translate(head: Option<&Parts>, body: &[u8]) {
     else {
         return;
     };
-    let (body, mut wire) = (Bytes::copy_from_slice(body), Vec::new());
+    let body = Bytes::copy_from_slice(body);
+    let mut wire = Vec::new();
     let translated = dialect.translate(head, &body, MAX_BYTES, Timestamp::UNIX_EPOCH);
     let converted = translated.and_then(|call| {
         assert!(call.weigh(&body).bytes >= body.len());

@@ -207,7 +207,8 @@ impl<'de> Visitor<'de> for Compacting {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
         let not_bytes = || de::Error::custom("a list of numbers must be the bytes of a file");
-        let (mut items, mut bytes) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut bytes = Vec::new();
         while let Some(Compact(item)) = list.next_element()? {
             match item {
                 Value::Number(number) => {

@@ -97,8 +97,10 @@ pub(crate) fn from_base64(field: &str, text: &[u8]) -> Result<Bytes, Error> {
 /// Takes the header fields whose names begin with `prefix` out of a MIME message. They are the vendor's options.
 pub(crate) fn take_options(raw: &Bytes, prefix: &str) -> Result<(Vec<HeaderField>, Bytes), Error> {
     const MAX_OPTIONS: usize = 100;
-    let (mut options, mut kept) = (Vec::<HeaderField>::new(), Vec::new());
-    let (mut is_option, mut header_length) = (false, 0);
+    let mut options = Vec::<HeaderField>::new();
+    let mut kept = Vec::new();
+    let mut is_option = false;
+    let mut header_length = 0;
     for line in header_lines(raw) {
         header_length += line.len();
         let is_folded = line.starts_with(b" ") || line.starts_with(b"\t");

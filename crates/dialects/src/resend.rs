@@ -96,7 +96,8 @@ fn send_each(key: Option<String>) -> Call {
         Ok(batch(read.into_iter().map(Result::unwrap_or_default).collect(), key.as_deref()))
     };
     let answer = move |batch: SubmitBatchResponse| {
-        let (mut data, mut errors) = (Vec::new(), Vec::new());
+        let mut data = Vec::new();
+        let mut errors = Vec::new();
         for (index, result) in batch.results.into_iter().enumerate() {
             let unread: Option<Error> = unread.get().and_then(|all| all.get(index)?.clone());
             match unread.map_or_else(|| outcome::accepted(result), Err) {

@@ -96,7 +96,8 @@ fn receipt() -> SubmitRequest {
 
 #[test]
 fn every_dialect_gives_the_same_request() {
-    let (from, ann) = ("\"Shop\" <a@shop.example>", "\"Lee, Ann\" <ann@x.example>");
+    let from = "\"Shop\" <a@shop.example>";
+    let ann = "\"Lee, Ann\" <ann@x.example>";
     let resend = json!({
         "from": from, "to": [ann, "bob@x.example"], "cc": null, "bcc": "eve@x.example", "subject": "Grüße",
         "html": "<p>Hi</p>", "headers": { "X-A": "b", "Reply-To": "help@shop.example" }, "topic_id": "",

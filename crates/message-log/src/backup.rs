@@ -103,8 +103,9 @@ impl Dump {
                 None => return Ok(None),
             },
         };
-        let (table, columns, mut lines) =
-            (reading.table.clone(), reading.columns.clone(), Vec::new());
+        let table = reading.table.clone();
+        let columns = reading.columns.clone();
+        let mut lines = Vec::new();
         // The server sends one row in each message.
         while let Some(line) = reading.lines.try_next().await? {
             lines.extend_from_slice(&line);

@@ -61,7 +61,8 @@ impl MessageLog {
         let keys = column(all, |one| array_literal(&one.recipients));
         let raw = column(all, |one| one.raw.as_slice());
         let options = column(all, |one| one.options.as_slice());
-        let (client, tenant) = (self.client().await?, tenant.as_str());
+        let client = self.client().await?;
+        let tenant = tenant.as_str();
         let limit = self.settings.limit();
         if !client.query_one(HAS_ROOM, &[&limit]).await?.try_get::<_, bool>(0)? {
             return Err(LogError::Busy);
@@ -79,7 +80,8 @@ impl MessageLog {
         id: MessageId,
         now: Timestamp,
     ) -> Result<Option<Content>, LogError> {
-        let (name, id) = (tenant.as_str(), Uuid::from_bytes(*id.as_bytes()));
+        let name = tenant.as_str();
+        let id = Uuid::from_bytes(*id.as_bytes());
         let oldest = self.oldest_content(now);
         self.read(Some(tenant), |client| async move {
             let row = client.query_opt(SELECT, &[&name, &id, &oldest]).await?;
@@ -96,7 +98,8 @@ impl MessageLog {
 
     /// Deletes all content that has expired at `now`.
     pub async fn expire_content(&self, now: Timestamp) -> Result<(), LogError> {
-        let (client, oldest) = (self.client().await?, self.oldest_content(now));
+        let client = self.client().await?;
+        let oldest = self.oldest_content(now);
         while client.execute(EXPIRE, &[&oldest]).await? > 0 {}
         Ok(())
     }

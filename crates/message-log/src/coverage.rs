@@ -122,7 +122,8 @@ impl Writer {
         let Some(row) = self.client.query_opt(skip, &[cursor, time]).await? else {
             return Ok(None);
         };
-        let (since, until) = (row.try_get(0)?, row.try_get(1)?);
+        let since = row.try_get(0)?;
+        let until = row.try_get(1)?;
         Ok(Some(Gap { since, until }))
     }
 }

@@ -66,7 +66,8 @@ impl Entry {
     /// Makes every field storable, and equal to what is read back.
     pub(crate) fn make_storable(&mut self) {
         self.at = storable(self.at);
-        let (id, class) = (&mut self.id, &mut self.bounce_class);
+        let id = &mut self.id;
+        let class = &mut self.bounce_class;
         [id, class, &mut self.provider, &mut self.source, &mut self.link]
             .into_iter()
             .for_each(make_clean);
@@ -76,7 +77,8 @@ impl Entry {
         details.accepted_at = storable(details.accepted_at);
         details.send_at = details.send_at.map(storable);
         let labels = &mut details.labels;
-        let (campaign, list) = (&mut labels.campaign, &mut labels.list);
+        let campaign = &mut labels.campaign;
+        let list = &mut labels.list;
         [campaign, list, &mut details.recipient, &mut details.from_domain]
             .into_iter()
             .for_each(make_clean);
@@ -87,8 +89,10 @@ impl Entry {
             labels.tags = tags.collect();
         }
         if let Some(message) = &mut details.message {
-            let (subject, id) = (&mut message.subject, &mut message.header_message_id);
-            let (from, to) = (&mut message.from, &mut message.original_recipient);
+            let subject = &mut message.subject;
+            let id = &mut message.header_message_id;
+            let from = &mut message.from;
+            let to = &mut message.original_recipient;
             [subject, id, from, to, &mut message.api_key].into_iter().for_each(make_clean);
         }
     }

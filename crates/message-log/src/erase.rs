@@ -95,7 +95,8 @@ impl Writer {
         if is_done(&self.client, removal).await? {
             return Ok(());
         }
-        let (name, at) = (removal.tenant.as_str(), storable(removal.at));
+        let name = removal.tenant.as_str();
+        let at = storable(removal.at);
         for condition in ALL_MAIL {
             let delete = format!(
                 "WITH found AS MATERIALIZED (SELECT job, day FROM mail WHERE tenant = $1 AND {condition} LIMIT 50000),
@@ -139,6 +140,7 @@ async fn erase(
 
 async fn is_done(client: &Client, removal: &Removal) -> Result<bool, LogError> {
     let done = "SELECT FROM removal WHERE tenant = $1 AND at >= $2";
-    let (name, at) = (removal.tenant.as_str(), storable(removal.at));
+    let name = removal.tenant.as_str();
+    let at = storable(removal.at);
     Ok(client.query_opt(done, &[&name, &at]).await?.is_some())
 }

@@ -36,7 +36,8 @@ pub(crate) struct Conditions {
 impl Conditions {
     /// The conditions of `filter`, for a query with the columns of `mail`, or of `counts` and `series`.
     pub(crate) fn of(filter: &Filter) -> Self {
-        let (sql, values) = ("true".to_owned(), Vec::new());
+        let sql = "true".to_owned();
+        let values = Vec::new();
         let mut all = Self { sql, values };
         all.add_text("from_domain = ?", filter.from_domain.as_deref());
         all.add_text("campaign = ?", filter.campaign.as_deref());

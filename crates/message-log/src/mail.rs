@@ -142,7 +142,8 @@ pub(crate) async fn copy(transaction: &Transaction<'_>, rows: &[Mail]) -> Result
     let sink = transaction.copy_in(&copy).await?;
     let mut writer = pin!(BinaryCopyInWriter::new(sink, &types));
     for mail in rows {
-        let (details, outcome) = (&mail.details, &mail.outcome);
+        let details = &mail.details;
+        let outcome = &mail.outcome;
         let message = details.message.as_ref();
         let values: &[&(dyn ToSql + Sync)] = &[
             &job_uuid(mail.job),

@@ -114,10 +114,12 @@ impl Outcome {
     pub(crate) fn add(&mut self, entry: &Entry) {
         let rank = rank(entry);
         if rank > self.state_rank {
-            (self.state, self.state_rank) = (entry.state, rank);
+            self.state = entry.state;
+            self.state_rank = rank;
             // Many events show that a job was queued, but only `accepted` decides it.
             if entry.state != State::Queued {
-                (self.state_at, self.state_event) = (entry.at, entry.id.clone());
+                self.state_at = entry.at;
+                self.state_event = entry.id.clone();
                 self.bounce_class.clone_from(&entry.bounce_class);
             } else {
                 (self.state_at, self.state_event) = Default::default();
@@ -180,7 +182,8 @@ mod tests {
             return vec![before.clone()];
         }
         let with_first = |index| {
-            let (mut outcome, mut rest) = (before.clone(), entries.to_vec());
+            let mut outcome = before.clone();
+            let mut rest = entries.to_vec();
             outcome.add(&rest.remove(index));
             outcomes(&outcome, &rest)
         };

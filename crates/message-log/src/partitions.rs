@@ -12,7 +12,8 @@ fn name(table: &str, day: Date) -> String {
 
 /// Creates the partition of `day`, unless it exists. Attaching it waits for no query, unlike `PARTITION OF`.
 pub(crate) async fn create(client: &Client, table: &str, day: Date) -> Result<(), LogError> {
-    let (name, next) = (name(table, day), day.tomorrow().unwrap_or(day));
+    let name = name(table, day);
+    let next = day.tomorrow().unwrap_or(day);
     let create = format!(
         "DO $$ BEGIN IF to_regclass('{name}') IS NULL THEN
            CREATE TABLE {name} (LIKE {table} INCLUDING ALL);

@@ -126,7 +126,8 @@ impl MessageLog {
             if search.has_common_prefix(client, tenant).await? {
                 indexes::allow_by_time(&mut conditions, tenant);
             }
-            let (sql, limit) = (&conditions.sql, search.limit);
+            let sql = &conditions.sql;
+            let limit = search.limit;
             let query = format!(
                 "SELECT found.*, (SELECT payload FROM event
                                   WHERE (job, id, tenant, day) = (found.job, state_event, found.tenant, found.day))
@@ -150,7 +151,8 @@ impl MessageLog {
              SELECT * FROM found WHERE tenant = $1 AND recipient <> '' ORDER BY job <> $3, job"
         );
         let first = job_uuid(id.first_job_id());
-        let (name, id) = (tenant.as_str(), Uuid::from_bytes(*id.as_bytes()));
+        let name = tenant.as_str();
+        let id = Uuid::from_bytes(*id.as_bytes());
         self.read(Some(tenant), async |client| {
             let rows = client.query(&query, &[&name, &id, &first]).await?;
             let mail = rows.iter().map(|row| Mail::read(&mut Columns::of(row)));
@@ -177,7 +179,8 @@ impl MessageLog {
             "WITH found AS MATERIALIZED (SELECT {COLUMNS} FROM mail WHERE job = $2)
              SELECT * FROM found WHERE tenant = $1"
         );
-        let (name, job) = (tenant.as_str(), job_uuid(job));
+        let name = tenant.as_str();
+        let job = job_uuid(job);
         self.read(Some(tenant), async |client| {
             let rows = client.query(&query, &[&name, &job]).await?;
             let mail = rows.first().map(|row| Mail::read(&mut Columns::of(row)));
@@ -202,7 +205,9 @@ impl MessageLog {
                                               AND tenant = $1 AND state = 'delivered')
              LIMIT {limit}"
         );
-        let (name, after, last) = (tenant.as_str(), storable(after), storable(last));
+        let name = tenant.as_str();
+        let after = storable(after);
+        let last = storable(last);
         self.read(Some(tenant), async |client| {
             let rows = client.query(&query, &[&name, &after, &last]).await?;
             let jobs = rows
@@ -222,7 +227,8 @@ impl MessageLog {
         let query =
             "SELECT job, payload FROM event WHERE tenant = $1 AND job = ANY($2) AND day = ANY($3)";
         let keys = mail.iter().map(|mail| (job_uuid(mail.job), mail.day));
-        let ((jobs, days), name): ((Vec<_>, Vec<_>), _) = (keys.unzip(), tenant.as_str());
+        let (jobs, days): (Vec<_>, Vec<_>) = keys.unzip();
+        let name = tenant.as_str();
         self.read(Some(tenant), async |client| {
             let mut events = HashMap::<JobId, Vec<Vec<u8>>>::new();
             for row in client.query(query, &[&name, &jobs, &days]).await? {

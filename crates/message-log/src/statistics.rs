@@ -218,8 +218,8 @@ impl Statistics {
             (Some(Interval::Hour), _) => ("hour".to_owned(), "period"),
             (Some(Interval::Day), None) => ("day::timestamptz".to_owned(), "period"),
             (Some(Interval::Day), Some(Days { midnights, cuts })) => {
-                let (midnights, cuts) =
-                    (conditions.parameter(midnights), conditions.parameter(cuts));
+                let midnights = conditions.parameter(midnights);
+                let cuts = conditions.parameter(cuts);
                 (
                     format!(
                         "({midnights}::timestamptz[])[width_bucket(hour, {cuts}::timestamptz[])]"
@@ -228,7 +228,8 @@ impl Statistics {
                 )
             }
         };
-        let (sql, limit) = (&conditions.sql, self.limit + 1);
+        let sql = &conditions.sql;
+        let limit = self.limit + 1;
         let states = State::ALL.map(State::as_str).join(",");
         let silent = Provider::WITHOUT_FEEDBACK.join(",");
         let query = format!(
@@ -265,8 +266,10 @@ fn group(row: &Row, total: &mut Counts) -> Result<Group, LogError> {
         tenant: String::new(),
         counts: Counts::default(),
     };
-    let (measures, details): (Vec<&str>, Vec<&str>) = (columns.take()?, columns.take()?);
-    let (amounts, silent): (Vec<i64>, Vec<i64>) = (columns.take()?, columns.take()?);
+    let measures: Vec<&str> = columns.take()?;
+    let details: Vec<&str> = columns.take()?;
+    let amounts: Vec<i64> = columns.take()?;
+    let silent: Vec<i64> = columns.take()?;
     group.tenant = columns.take()?;
     let amounts = amounts.into_iter().zip(silent);
     for ((measure, detail), (amount, silent)) in measures.into_iter().zip(details).zip(amounts) {

@@ -142,7 +142,8 @@ impl Writer {
         tags: impl Fn(&Tenant) -> Vec<String>,
     ) -> Result<(), LogError> {
         self.create_partitions(entries).await?;
-        let (first_day, mut is_replaying) = (self.first_day, self.is_replaying);
+        let first_day = self.first_day;
+        let mut is_replaying = self.is_replaying;
         let transaction = tokio_postgres::Client::transaction(&mut self.client).await?;
         if !entries.is_empty() {
             lock(&transaction).await?;

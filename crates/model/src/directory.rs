@@ -135,7 +135,8 @@ mod tests {
 
     #[test]
     fn a_domain_covers_those_below_it() {
-        let (tenant, author) = ("acme".parse().unwrap(), "a.b.example".parse().unwrap());
+        let tenant = "acme".parse().unwrap();
+        let author = "a.b.example".parse().unwrap();
         let covering = |known: &[(&str, bool)]| {
             let get = |key: &str| {
                 let mut known = known.iter();

@@ -235,7 +235,9 @@ impl Event {
     /// `job:attempt:kind`: the same however often the event is emitted. An event at submission has
     /// a fourth part, because a worker may later suppress the same job before its first attempt.
     pub fn id(&self) -> String {
-        let (job, attempt, kind) = (self.job_id, self.attempt, self.kind.as_str());
+        let job = self.job_id;
+        let attempt = self.attempt;
+        let kind = self.kind.as_str();
         if self.at_submission {
             format!("{job}:{attempt}:{kind}:submission")
         } else {

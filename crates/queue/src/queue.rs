@@ -225,7 +225,8 @@ impl Queue {
         stage: Stage,
         leases: &JobLeases,
     ) -> Puller {
-        let (publisher, leases) = (self.publisher(), leases.clone());
+        let publisher = self.publisher();
+        let leases = leases.clone();
         Puller::new(publisher, lane, class, stage, leases, self.connections(), &self.settings)
     }
 

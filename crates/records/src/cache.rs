@@ -81,7 +81,8 @@ impl<K: Kind> Cache<K> {
         if self.insert(key, revision, Some(record.clone()))
             && let Err(error) = &record.value
         {
-            let (bucket, key) = (K::BUCKET.as_str(), format!("{}{key}", self.prefix));
+            let bucket = K::BUCKET.as_str();
+            let key = format!("{}{key}", self.prefix);
             tracing::error!(bucket, key, error = &**error, "record cannot be read");
         }
         record

@@ -87,8 +87,10 @@ mod tests {
     #[test]
     fn callers_that_wait_share_one_computation() {
         const CALLERS: usize = 16;
-        let (arrived, computed) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-        let (callers, computations) = (Arc::clone(&arrived), Arc::clone(&computed));
+        let arrived = Arc::new(AtomicUsize::new(0));
+        let computed = Arc::new(AtomicUsize::new(0));
+        let callers = Arc::clone(&arrived);
+        let computations = Arc::clone(&computed);
         let derived = Derived::new(Directory::<TlsExemption>::fixed([]), move |_| {
             computations.fetch_add(1, Ordering::SeqCst);
             while callers.load(Ordering::SeqCst) < CALLERS {

@@ -103,8 +103,8 @@ impl<K: Kind> Directory<K> {
     ) -> Result<Result<K, E>, ChangeError> {
         for _ in 0..MAX_TRIES {
             let stored = self.fetch(key).await?;
-            let (old, revision) =
-                (readable(key, stored.as_ref())?, stored.as_ref().map(|it| it.revision));
+            let old = readable(key, stored.as_ref())?;
+            let revision = stored.as_ref().map(|it| it.revision);
             if read != 0 && revision != Some(read) {
                 break;
             }

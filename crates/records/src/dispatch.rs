@@ -121,8 +121,8 @@ mod tests {
 
     #[test]
     fn a_kind_that_is_followed_later_misses_nothing() {
-        let (directory, exemptions) =
-            (Arc::new(Cache::<DirectoryRecord>::new()), Arc::new(Cache::<TlsExemption>::new()));
+        let directory = Arc::new(Cache::<DirectoryRecord>::new());
+        let exemptions = Arc::new(Cache::<TlsExemption>::new());
         let mut dispatch = Dispatch::new(BucketName::Directory, Arc::<Cache<_>>::clone(&directory));
         dispatch.apply(exemption("a.example", 1));
         dispatch.apply(exemption("b.example", 2));

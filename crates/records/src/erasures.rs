@@ -76,7 +76,8 @@ impl Erasures {
 
     /// Stores a tombstone. This process sees it at once. A later one for the same recipient stays.
     pub async fn add(&self, erasure: &Erasure) -> Result<(), ChangeError> {
-        let (tenant, recipient) = (erasure.tenant.as_str(), erasure.recipient);
+        let tenant = erasure.tenant.as_str();
+        let recipient = erasure.recipient;
         if self.erased_at(tenant, recipient) >= Some(erasure.at) {
             return Ok(());
         }

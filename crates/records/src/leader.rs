@@ -119,13 +119,15 @@ impl Candidate {
 
     /// Takes the lease when it is free, and renews it. Goes on leading after a failed renewal until the lease ends.
     async fn compete(&self) {
-        let (mut ends_at, mut has_warned) = (Instant::now(), false);
+        let mut ends_at = Instant::now();
+        let mut has_warned = false;
         loop {
             let began = Instant::now();
             let deadline = if *self.leads.borrow() { ends_at } else { began + LEASE };
             match timeout_at(deadline, self.claim()).await.context("no answer in time").flatten() {
                 Ok(true) => {
-                    (ends_at, has_warned) = (began + LEASE, false);
+                    ends_at = began + LEASE;
+                    has_warned = false;
                     self.set(true);
                     sleep_until(began + RENEWAL).await;
                     continue;
@@ -188,7 +190,9 @@ mod tests {
 
     #[test]
     fn a_lease_excludes_only_others_and_only_for_its_time() {
-        let (own, other, now) = (Uuid::now_v7(), Uuid::now_v7(), Timestamp::UNIX_EPOCH);
+        let own = Uuid::now_v7();
+        let other = Uuid::now_v7();
+        let now = Timestamp::UNIX_EPOCH;
         let lease = Lease { holder: own, until: now + LEASE };
         assert_eq!(Lease::from_stored("control", &lease.to_stored().into()).as_ref(), Ok(&lease));
         assert!(lease.excludes(other, now) && !lease.excludes(own, now));

@@ -130,7 +130,8 @@ impl Problems {
 
     async fn renew(self) {
         let Shared { queue, board, observers, list, .. } = &*self.0;
-        let (mut connected_at, mut reported) = (Instant::now(), (Vec::new(), Instant::now()));
+        let mut connected_at = Instant::now();
+        let mut reported = (Vec::new(), Instant::now());
         loop {
             observers.lock().iter_mut().for_each(|observe| observe());
             if !queue.is_connected() {

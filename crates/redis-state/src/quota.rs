@@ -105,7 +105,8 @@ impl History {
     /// Refunds `count` messages that were not sent: at most what [`Spent::Granted`] has charged.
     /// Refunds nothing if a repeated call has relied on that charge meanwhile.
     pub async fn take_back(&self, spending: &Spending<'_>, count: u64) -> Result<(), HistoryError> {
-        let (keys, tenant) = (&self.inner.keys, spending.tenant);
+        let keys = &self.inner.keys;
+        let tenant = spending.tenant;
         let paid = spending.repeatable.map(|message| keys.paid(tenant, message));
         let mut take_back = redis::pipe();
         take_back

@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn the_oldest_records_are_evicted_at_the_size_limit() {
-        let (recent, event) = (RecentCompletions::default(), Bytes::from(vec![b'.'; 512]));
+        let recent = RecentCompletions::default();
+        let event = Bytes::from(vec![b'.'; 512]);
         let jobs: Vec<JobId> = (0..40_000).map(|_| JobId::fresh()).collect();
         for job in &jobs {
             recent.set(*job, event.clone());
@@ -88,7 +89,8 @@ mod tests {
 
     #[test]
     fn set_first_keeps_a_record_and_set_replaces_it() {
-        let (recent, job) = (RecentCompletions::default(), JobId::fresh());
+        let recent = RecentCompletions::default();
+        let job = JobId::fresh();
         assert_eq!(recent.set_first(job, "bounced".into()), None);
         let first = recent.set_first(job, "expired".into());
         assert_eq!(first, Some("bounced".into()));

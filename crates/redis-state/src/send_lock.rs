@@ -37,7 +37,8 @@ impl History {
 
     /// Releases the send lock of `job`, if this process has it.
     pub async fn release_send_lock(&self, job: JobId) -> Result<(), HistoryError> {
-        let (inner, mut release) = (&self.inner, redis::pipe());
+        let inner = &self.inner;
+        let mut release = redis::pipe();
         let key = inner.keys.send_lock(job);
         release.cmd("EVAL").arg(RELEASE).arg(1).arg(key);
         release.arg(&inner.process).ignore();

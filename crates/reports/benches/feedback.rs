@@ -28,7 +28,8 @@ fn main() {
     let mut mails: Vec<Vec<u8>> = SAMPLES.split("=== ").skip(1).map(as_mail).collect();
     mails.extend((0..mails.len()).map(standard));
     let started = used();
-    let (mut read, mut recipients) = (0_u32, 0_u32);
+    let mut read = 0_u32;
+    let mut recipients = 0_u32;
     while used() - started < LENGTH {
         for mail in &mails {
             recipients += judge(mail, &classifier);

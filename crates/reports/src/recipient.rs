@@ -31,7 +31,8 @@ impl Recipient {
             (None, _) => 550,
         };
         // Each line of a reply repeats the codes.
-        let (last, continued) = (code.to_string(), format!("{code}-"));
+        let last = code.to_string();
+        let continued = format!("{code}-");
         let status = self.status.map(|status| status.to_string()).unwrap_or_default();
         let words = said.split_whitespace().map(|word| word.trim_start_matches(&continued));
         let words: Vec<&str> = words.filter(|word| !["", &last, &status].contains(word)).collect();

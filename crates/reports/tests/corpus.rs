@@ -88,7 +88,9 @@ fn is_right(row: &Value, found: &[Judged]) -> bool {
 #[ignore = "needs a collection of bounces that is not in the repository: `make interop WHAT=corpus`"]
 fn reports_of_the_world_are_understood() {
     let classifier = Classifier::builtin().unwrap();
-    let (mut all, mut wrong, mut wrongly_suppressed) = (0_u32, Vec::new(), Vec::new());
+    let mut all = 0_u32;
+    let mut wrong = Vec::new();
+    let mut wrongly_suppressed = Vec::new();
     for line in cases("expected.jsonl").lines() {
         let case: Value = serde_json::from_str(line).unwrap();
         let file = case["file"].as_str().unwrap();
@@ -120,7 +122,8 @@ fn reports_of_the_world_are_understood() {
 #[ignore = "needs a collection of bounces that is not in the repository: `make interop WHAT=corpus`"]
 fn replies_of_the_world_are_understood() {
     let classifier = Classifier::builtin().unwrap();
-    let (mut right, mut all) = (0_u32, 0_u32);
+    let mut right = 0_u32;
+    let mut all = 0_u32;
     let mut wrongly_suppressed = Vec::new();
     for line in cases("smtp_replies.jsonl").lines() {
         let case: Value = serde_json::from_str(line).unwrap();

@@ -114,7 +114,8 @@ impl WarmUp {
                 None => schedule.stages() + 1,
             };
         }
-        (self.schedule, self.first_stage) = (schedule, first_stage);
+        self.schedule = schedule;
+        self.first_stage = first_stage;
     }
 
     /// Counts the outcome of a message to `provider`. An outcome of a day that has ended counts for the present one.

@@ -59,8 +59,8 @@ fn add(
     number: i64,
     room: usize,
 ) -> Result<Added, ReportError> {
-    let (domain, sources) =
-        (domain(), HashMap::from([(OUR_ADDRESS.parse().unwrap(), "mta-1".to_owned())]));
+    let domain = domain();
+    let sources = HashMap::from([(OUR_ADDRESS.parse().unwrap(), "mta-1".to_owned())]);
     let mut history = History::decode(stored, &domain);
     let added = history.add(report, Own { domain: &domain, sources: &sources }, day(number));
     *stored = history.encode(room);
@@ -81,7 +81,8 @@ fn rows_are_sorted_by_what_only_our_mail_has() {
     let check = |domain: &str, selector: &str, passed| {
         vec![Check { domain: domain.into(), selector: selector.into(), passed }]
     };
-    let (return_path, foreign) = ("bounces.news.shop.example", || row("198.51.100.1", 1, true));
+    let return_path = "bounces.news.shop.example";
+    let foreign = || row("198.51.100.1", 1, true);
     for (row, origin, name) in [
         (row(OUR_ADDRESS, 1, false), Origin::Ours, "mta-1"),
         (Row { spf: check(return_path, "", true), ..foreign() }, Origin::Ours, ""),
@@ -133,7 +134,8 @@ fn reject_is_safe_only_after_a_week_in_which_our_mail_passed() {
 
 #[test]
 fn a_report_counts_once_for_30_days_and_only_for_its_domain() {
-    let (mut stored, room) = (Vec::new(), 64 << 10);
+    let mut stored = Vec::new();
+    let room = 64 << 10;
     let first = report(1, vec![row(OUR_ADDRESS, 1, true)]);
     assert_eq!(add(&mut stored, &first, 1, room), Ok(Added::Counted));
     assert_eq!(add(&mut stored, &first, 3, room), Ok(Added::Repeated));
@@ -157,7 +159,8 @@ fn a_report_counts_once_for_30_days_and_only_for_its_domain() {
 
 #[test]
 fn a_forged_report_erases_no_failure() {
-    let (mut stored, room) = (Vec::new(), 64 << 10);
+    let mut stored = Vec::new();
+    let room = 64 << 10;
     let forged = report(1, vec![row("198.51.100.1", u64::MAX, true)]);
     let real = report(1, vec![row("198.51.100.1", 7, false)]);
     for with_the_same_id in [forged, real] {
@@ -182,7 +185,9 @@ fn reports_of_a_week_that_arrive_at_once_are_one_day() {
 #[test]
 fn unauthenticated_reports_change_and_displace_nothing() {
     let real = [row(OUR_ADDRESS, 1000, true), row("198.51.100.1", 1, true)];
-    let (mut stored, mut only_forged, room) = (Vec::new(), Vec::new(), 1 << 10);
+    let mut stored = Vec::new();
+    let mut only_forged = Vec::new();
+    let room = 1 << 10;
     for number in 1..=7 {
         let forged = |rows| Report {
             is_authenticated: false,
@@ -207,12 +212,14 @@ fn unauthenticated_reports_change_and_displace_nothing() {
         [&only_forged[..], &stored[..]].map(verdict),
         [Readiness::TooEarly, Readiness::Safe]
     );
-    let (mut mixed, control) = (summary(&stored), after(7, &real));
+    let mut mixed = summary(&stored);
+    let control = after(7, &real);
     assert_eq!((mixed.reports, mixed.unauthenticated_reports), (7 * 27, 7 * 26));
     mixed.senders.retain(|sender| sender.origin != Origin::Unauthenticated);
     mixed.reporters.retain(|reporter| reporter.is_authenticated);
-    (mixed.reports, mixed.unauthenticated_reports, mixed.unauthenticated) =
-        (7, 0, Counts::default());
+    mixed.reports = 7;
+    mixed.unauthenticated_reports = 0;
+    mixed.unauthenticated = Counts::default();
     assert_eq!(mixed, control);
 }
 
@@ -232,7 +239,8 @@ fn a_flood_keeps_the_totals_exact_in_bounded_room() {
             number.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
         ))
     };
-    let (mut stored, room) = (Vec::new(), 2 << 10);
+    let mut stored = Vec::new();
+    let room = 2 << 10;
     for number in 1..=40 {
         let rows = (0..500).map(|index| Row {
             address: Some(address(number * 1000 + index)),

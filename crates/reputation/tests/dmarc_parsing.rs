@@ -99,7 +99,8 @@ fn every_report_of_the_corpus_gives_its_figures() {
 
 #[test]
 fn a_report_is_found_by_its_content() {
-    let (xml, packed) = (xml(), gzip(xml()));
+    let packed = gzip(xml());
+    let xml = xml();
     let (first, second) = xml.split_at(100);
     let base64 = STANDARD.encode(&packed);
     let encoded = "Content-Type: text/plain\r\nContent-Transfer-Encoding: BASE64";

@@ -94,7 +94,8 @@ impl Random {
 /// Sends a campaign in which each message has the result `bad` with the chance `rate`. Returns after how many messages
 /// it was paused.
 fn simulate(random: &mut Random, bad: Outcome, rate: f64) -> Option<u64> {
-    let (mut sender, mut next_bad) = (Sender::new(), random.gap(rate));
+    let mut sender = Sender::new();
+    let mut next_bad = random.gap(rate);
     (STEP..=CAMPAIGN_SIZE).step_by(STEP as usize).find(|sent| {
         let mut counts = Counts { tried: STEP, delivered: STEP, ..Counts::default() };
         while next_bad <= *sent {
@@ -118,7 +119,8 @@ fn good_campaigns_go_on_and_bad_ones_are_paused() {
         let campaigns = (0..CAMPAIGNS).filter_map(|_| simulate(&mut random, bad, percent / 100.0));
         let mut paused: Vec<u64> = campaigns.collect();
         paused.sort_unstable();
-        let (count, median) = (paused.len(), paused.get(paused.len() / 2));
+        let count = paused.len();
+        let median = paused.get(paused.len() / 2);
         println!(
             "{percent} % {bad:?}: {count} of {CAMPAIGNS} paused, after {median:?} messages (median)"
         );
@@ -172,8 +174,10 @@ fn transactional_mail_has_a_line_twice_as_high() {
 fn transactional_mail_is_paused_only_by_choice() {
     for (campaign, outcome) in [("", DeadAddress), ("welcome", DeadAddress), ("", Complaint)] {
         for (action, is_pause) in [(Policy::default().action, false), (Action::Pause, true)] {
-            let (mut sender, mail) = (Sender::new(), (Transactional, campaign));
-            (sender.policy.action, sender.policy.first_portion) = (action, 200);
+            let mut sender = Sender::new();
+            let mail = (Transactional, campaign);
+            sender.policy.action = action;
+            sender.policy.first_portion = 200;
             let sent_at = sender.send(mail, 600, 0).now;
             sender.report(mail, sent_at, outcome, 5000);
             sender.found();
@@ -200,7 +204,8 @@ fn a_good_past_does_not_hide_a_bad_list() {
 
 #[test]
 fn late_reports_count_against_the_mail_that_they_are_about() {
-    let (mut sender, mail) = (Sender::new(), (Bulk, ""));
+    let mut sender = Sender::new();
+    let mail = (Bulk, "");
     let early = sender.send(mail, 10, 0).now;
     sender.send(mail, 50_000, 0).report(mail, early, Complaint, 100);
     assert_eq!(sender.found(), [""; 0], "0.2 % of the campaign");
@@ -219,7 +224,8 @@ fn one_recipient_cannot_pause_a_tenant() {
         (DeadAddress, 50, 0, true),
         (DeadAddress, 1, 600, true),
     ] {
-        let (mut sender, mut repeats) = (Sender::new(), Repeats::default());
+        let mut sender = Sender::new();
+        let mut repeats = Repeats::default();
         sender.send((Transactional, ""), 100, 0);
         for number in 0..50_u8 {
             sender.now += Duration::from_secs(seconds);
@@ -229,7 +235,8 @@ fn one_recipient_cannot_pause_a_tenant() {
                 campaign: "",
                 from_domain: "",
             };
-            let (key, counts) = ([number % recipients], Counts::of(outcome, 0, "yahoo"));
+            let key = [number % recipients];
+            let counts = Counts::of(outcome, 0, "yahoo");
             repeats.excuse("acme", &key, &mut mail, &counts, sender.now);
             sender.results.count(&mail, &counts);
         }
@@ -245,7 +252,8 @@ fn one_recipient_cannot_pause_a_tenant() {
 #[test]
 fn resumed_mail_is_counted_anew() {
     for (campaign, name) in [("spring", "bulk spring"), ("", "bulk")] {
-        let (mut sender, mail) = (Sender::new(), (Bulk, campaign));
+        let mut sender = Sender::new();
+        let mail = (Bulk, campaign);
         assert_eq!(sender.send(mail, 200, 30).found(), [name]);
         let before = sender.send(mail, 200, 0).now;
         sender.resume();
@@ -257,7 +265,8 @@ fn resumed_mail_is_counted_anew() {
 
 #[test]
 fn greylisting_does_not_make_a_list_look_dead() {
-    let (mut sender, mail) = (Sender::new(), (Bulk, "spring"));
+    let mut sender = Sender::new();
+    let mail = (Bulk, "spring");
     for number in 0..10_000 {
         let outcome = if number % 50 == 0 { DeadAddress } else { Deferred };
         sender.count(mail, sender.now, &Counts::of(outcome, 1, "yahoo"));
@@ -267,7 +276,8 @@ fn greylisting_does_not_make_a_list_look_dead() {
 
 #[test]
 fn complaints_are_a_share_of_the_mail_that_can_cause_them() {
-    let (mut sender, mail) = (Sender::new(), (Bulk, ""));
+    let mut sender = Sender::new();
+    let mail = (Bulk, "");
     for _ in 0..9000 {
         sender.count(mail, sender.now, &Counts::of(Delivered, 1, "google"));
     }
@@ -278,7 +288,8 @@ fn complaints_are_a_share_of_the_mail_that_can_cause_them() {
 
 #[test]
 fn the_policy_decides_what_follows() {
-    let (mut sender, mail) = (Sender::new(), (Bulk, "spring"));
+    let mut sender = Sender::new();
+    let mail = (Bulk, "spring");
     let is_pause = |sender: &mut Sender, action| {
         sender.policy.action = action;
         sender.found();

@@ -101,7 +101,8 @@ impl Routing {
         let host = absolute(host)?;
         // A signed proof that there is no A record counts as well, so AAAA need not be asked for.
         let addresses = self.dnssec.lookup(&host, RecordType::A).await?;
-        let (is_signed, is_alias) = (addresses.records.is_some(), addresses.name != host);
+        let is_signed = addresses.records.is_some();
+        let is_alias = addresses.name != host;
         let expanded = (is_alias && is_signed).then_some(&addresses.name);
         // A signed alias counts even if it leads into an unsigned zone.
         let original = (is_alias || is_signed).then_some(&host);

@@ -227,7 +227,8 @@ impl Dns {
                 (server, lookup)
             })
             .collect();
-        let (mut best, mut answer) = (Weight::UntrustedNxDomain, Lookup::TimedOut);
+        let mut best = Weight::UntrustedNxDomain;
+        let mut answer = Lookup::TimedOut;
         let mut denied_by = Vec::new();
         while let Some((server, lookup)) = asked.next().await {
             let weight = server.weigh(&lookup);
@@ -235,7 +236,8 @@ impl Dns {
                 denied_by.push(server);
             }
             if weight >= best {
-                (best, answer) = (weight, lookup);
+                best = weight;
+                answer = lookup;
             }
             if best == Weight::Conclusive {
                 for server in denied_by {

@@ -86,7 +86,8 @@ impl Dnssec {
         dns: Arc<Dns>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, StartError> {
-        let (capacity, stale) = (settings.cache_capacity, settings.serve_stale);
+        let capacity = settings.cache_capacity;
+        let stale = settings.serve_stale;
         Ok(Self {
             client: Client::new(settings, dns)?,
             anchors: match &settings.trust_anchors {
@@ -138,7 +139,8 @@ impl Dnssec {
     }
 
     async fn follow(&self, name: &Name, kind: RecordType) -> Result<Validated, RouteError> {
-        let (mut name, mut ttl) = (name.clone(), Duration::MAX);
+        let mut name = name.clone();
+        let mut ttl = Duration::MAX;
         for _ in 0..=MAX_ALIASES {
             let (proven, own_ttl) = self.lookup_once(&name, kind).await?;
             ttl = ttl.min(own_ttl);

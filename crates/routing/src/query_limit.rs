@@ -73,7 +73,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_query_overtakes_those_that_give_way() {
-        let (limit, round_trip) = (limit(), Duration::from_millis(100));
+        let limit = limit();
+        let round_trip = Duration::from_millis(100);
         let campaign = join_all((0..5000).map(|_| giving_way(limit.run(sleep(round_trip)))));
         let urgent = async {
             sleep(round_trip / 2).await;
@@ -86,7 +87,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_server_is_not_asked_faster_than_it_answers() {
-        let (limit, server, open) = (limit(), Mutex::new(()), Semaphore::new(270));
+        let limit = limit();
+        let server = Mutex::new(());
+        let open = Semaphore::new(270);
         let questions = (0..3000).map(|_| {
             limit.run(async {
                 let _open = open.try_acquire().expect("lost, for the buffer is full");
@@ -99,7 +102,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silent_servers_hold_up_other_questions_for_a_second() {
-        let (limit, begun) = (limit(), Instant::now());
+        let limit = limit();
+        let begun = Instant::now();
         let silent =
             join_all((0..MAX_RECENT_QUERIES).map(|_| limit.run(sleep(Duration::from_secs(10)))));
         let other = limit.run(async { begun.elapsed() });

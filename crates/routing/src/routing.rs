@@ -165,7 +165,8 @@ impl Routing {
     }
 
     async fn ask_for_addresses(&self, host: &str) -> Resolved<Arc<[IpAddr]>> {
-        let (ipv4, ipv6) = (pin!(self.dns.ipv4(host)), pin!(self.dns.ipv6(host)));
+        let ipv4 = pin!(self.dns.ipv4(host));
+        let ipv6 = pin!(self.dns.ipv6(host));
         let (ipv4, ipv6) = match select(ipv4, ipv6).await {
             Either::Left((ipv4 @ Lookup::Found { .. }, ipv6)) => {
                 let ipv6 = timeout(IPV6_GRACE, ipv6).await;

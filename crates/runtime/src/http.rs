@@ -145,7 +145,8 @@ pub async fn serve_http_with(
         while !make_room(&mut open, limits.connections) {
             tokio::time::sleep(ROOM_INTERVAL).await;
         }
-        let (stage, end) = (watch::Sender::new(Stage::Silent), tasks.shutdown().child());
+        let stage = watch::Sender::new(Stage::Silent);
+        let end = tasks.shutdown().child();
         open.push(Connection {
             accepted_at: Instant::now(),
             stage: stage.subscribe(),
@@ -190,7 +191,8 @@ async fn serve_one(
     };
     let router = TowerToHyperService::new(router);
     let service = service_fn(|request: Request<Incoming>| {
-        let (router, stage) = (router.clone(), stage.clone());
+        let router = router.clone();
+        let stage = stage.clone();
         async move {
             let (mut head, body) = request.into_parts();
             head.extensions.insert(client);
@@ -289,7 +291,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let tasks = Tasks::new(Shutdown::default());
-        let (begun, may_answer) = (Shutdown::default(), Shutdown::default());
+        let begun = Shutdown::default();
+        let may_answer = Shutdown::default();
         let signals = (begun.clone(), may_answer.clone());
         let handler = move || {
             let (begun, may_answer) = signals.clone();

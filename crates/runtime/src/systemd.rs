@@ -63,7 +63,8 @@ mod tests {
     fn a_process_has_started_once_each_service_has_and_its_status_names_the_rest() {
         let health = Health::default();
         assert!(!health.has_started());
-        let (ingest, delivery) = (health.of("ingest"), health.of("delivery"));
+        let ingest = health.of("ingest");
+        let delivery = health.of("delivery");
         delivery.ready();
         assert!(!health.has_started());
         ingest.not_ready("the queue is full");

@@ -98,7 +98,8 @@ impl Tasks {
         promoted: impl Future<Output = ()> + Send + 'static,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<Option<T>> {
-        let (turns, processors) = (Arc::clone(&self.low_priority), Arc::clone(&self.processors));
+        let turns = Arc::clone(&self.low_priority);
+        let processors = Arc::clone(&self.processors);
         self.spawn(name, async move {
             let _turn = tokio::select! {
                 biased;
@@ -294,8 +295,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_shutdown_drops_a_kept_task_and_waits_for_a_draining_one() {
-        let (tasks, (flush, mut flushed)) =
-            (Tasks::new(Shutdown::default()), tokio::sync::oneshot::channel());
+        let tasks = Tasks::new(Shutdown::default());
+        let (flush, mut flushed) = tokio::sync::oneshot::channel();
         let shutdown = tasks.shutdown().clone();
         tasks.keep("watch", std::future::pending());
         tasks.keep_draining("writer", async move {

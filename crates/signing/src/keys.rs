@@ -163,7 +163,8 @@ pub(crate) fn open(
     key: &DkimKey,
     sealer: Option<&Sealer>,
 ) -> Result<Secret, KeyError> {
-    let (name, selector) = (&domain.name, &key.selector);
+    let name = &domain.name;
+    let selector = &key.selector;
     let sealer = sealer
         .ok_or_else(|| KeyError::NoSecret { domain: name.clone(), selector: selector.clone() })?;
     let private = sealer.open(&key.sealed, &place(&domain.tenant, name, selector));

@@ -45,7 +45,8 @@ impl Plan {
     /// The plan for a canonical message: whole header fields in `head`, and then `content`, which begins with the rest of them.
     pub fn of(head: &[u8], content: &[u8]) -> Self {
         let body = memchr::memmem::find(content, b"\r\n\r\n").map_or(content.len(), |at| at + 4);
-        let (mut fields, mut names) = (Vec::<String>::new(), 0);
+        let mut fields = Vec::<String>::new();
+        let mut names = 0;
         for name in field_names(head).chain(field_names(&content[..body])) {
             if !is_signed(name) {
                 continue;

@@ -52,7 +52,8 @@ impl Signer {
     /// RSA takes a quarter of a millisecond of CPU.
     pub fn sign(&self, plan: &Plan, head: &[u8], content: &[u8]) -> Result<Vec<u8>, SignError> {
         let mut fields = String::new();
-        let (parts, body_hash) = ([head, content], &OnceCell::new());
+        let parts = [head, content];
+        let body_hash = &OnceCell::new();
         for (selector, secret) in &self.keys {
             let signature = DkimSigner::from_key(MessageKey { secret, body_hash })
                 .domain(&self.domain)

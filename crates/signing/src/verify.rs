@@ -107,7 +107,8 @@ mod tests {
         let now = Timestamp::UNIX_EPOCH;
         let mut domain = SendingDomain::new("acme".parse().unwrap(), domain.parse().unwrap(), now);
         domain.keys = vec![key.seal(&domain, &sealer, KeyStage::Active, now).unwrap()];
-        let (signer, mail) = (Signer::open(&domain, Some(&sealer)).unwrap(), MAIL.as_bytes());
+        let signer = Signer::open(&domain, Some(&sealer)).unwrap();
+        let mail = MAIL.as_bytes();
         let field = signer.sign(&Plan::of(b"", mail), b"", mail).unwrap();
         String::from_utf8(field).unwrap() + MAIL
     }

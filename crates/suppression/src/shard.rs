@@ -151,7 +151,8 @@ pub fn name(shard: &mut SuppressionShard, tenant: &Tenant, address: &Address) {
 pub fn unname(shard: &mut SuppressionShard, tenant: &Tenant, recipient: RecipientKey) {
     for known in &mut shard.suppressions {
         if known.recipient_key == recipient && known.tenant.as_ref() == Some(tenant) {
-            (known.recipient, known.detail) = (None, String::new());
+            known.recipient = None;
+            known.detail = String::new();
         }
     }
 }
@@ -236,7 +237,8 @@ fn count(shard: &mut SuppressionShard, event: &RecipientEvent, rules: &Rules) {
     if !soft_bounces::count(counted(shard, event), event, rules) {
         return;
     }
-    let (scope, reason) = (SuppressionScope::All, SuppressionReason::RepeatedSoftBounces);
+    let scope = SuppressionScope::All;
+    let reason = SuppressionReason::RepeatedSoftBounces;
     let new = Suppression {
         expires_at: at.saturating_add(rules.soft_bounce_window).ok(),
         ..suppression(event, scope, reason)

@@ -369,7 +369,8 @@ fn the_suppression_that_lasts_longer_stands() {
 
 #[test]
 fn ended_entries_are_forgotten_after_a_month() {
-    let (rules, mut shard) = (Rules::default(), all(&[soft_bounce(day(0))]));
+    let rules = Rules::default();
+    let mut shard = all(&[soft_bounce(day(0))]);
     shard::add(&mut shard, manual(Some(acme()), Some(day(5))), day(0));
     assert_eq!([29, 31].map(|now| known(&shard).untidy(day(now)).len()), [0, 1]);
     shard::tidy(&mut shard, &rules, day(29));

@@ -83,7 +83,8 @@ impl Telemetry {
             .map(|(to, protocol)| to.logs(protocol, resource.clone()))
             .transpose()?;
         let traces = spans.as_ref().map(|spans| {
-            let (share, of_clients) = (settings.traced_share, settings.traced_for_clients);
+            let share = settings.traced_share;
+            let of_clients = settings.traced_for_clients;
             Traces::new(spans, share, of_clients)
         });
         Ok(Self {

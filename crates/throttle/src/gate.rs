@@ -157,7 +157,8 @@ impl Gate {
 
     /// Puts the limits in force that follow from the tracker.
     pub(crate) fn refresh(&self) {
-        let (tracker, mut state) = (self.tracker(), self.state());
+        let tracker = self.tracker();
+        let mut state = self.state();
         let limits = tracker.limits();
         if state.limits == limits {
             return;
@@ -432,7 +433,8 @@ mod tests {
             source: "mta-1".parse().unwrap(),
         };
         let limits = Limits::new(Some("1/h".parse().unwrap()), 1);
-        let (gate, time) = (Gate::new("test", Scope::Path(path), &limits), Duration::from_secs(5));
+        let gate = Gate::new("test", Scope::Path(path), &limits);
+        let time = Duration::from_secs(5);
         let waits = gate.use_share_for(&limits, time).unwrap_err();
         assert_eq!(waits.retry_after, time);
         let asked = gate.take_cached(&limits, &limits, Mode::Shared, Class::Bulk);

@@ -232,7 +232,8 @@ impl Heartbeat {
         connection: &Connection,
         batch: &mut Vec<Release>,
     ) -> Result<(), Unavailable> {
-        let (batch, mut aside) = (std::mem::take(batch), Vec::new());
+        let batch = std::mem::take(batch);
+        let mut aside = Vec::new();
         let mut commands = redis::pipe();
         for Release { gate, id, address, change } in &batch {
             match change {

@@ -68,7 +68,8 @@ impl TokenLease {
     /// Adds a token that was granted earlier and not used. If there are no others, it is valid until `expires`.
     pub(crate) fn add(&mut self, now: Instant, expires: Instant) {
         if self.tokens == 0 || self.expires.is_none_or(|expires| expires <= now) {
-            (self.tokens, self.expires) = (0, Some(expires));
+            self.tokens = 0;
+            self.expires = Some(expires);
         }
         self.tokens += 1;
     }
@@ -136,8 +137,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_returned_token_keeps_its_expiry() {
-        let (mut lease, soon) =
-            (TokenLease::default(), Instant::now() + Duration::from_millis(200));
+        let mut lease = TokenLease::default();
+        let soon = Instant::now() + Duration::from_millis(200);
         lease.fill(2, soon);
         assert!(lease.spend(Instant::now()));
         lease.put_back(soon);

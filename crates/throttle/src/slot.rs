@@ -93,7 +93,8 @@ impl OwnedSlot {
 
 impl Drop for OwnedSlot {
     fn drop(&mut self) {
-        let (id, limit) = (self.id(), self.gate.limits().connections());
+        let id = self.id();
+        let limit = self.gate.limits().connections();
         if self.withdrawn || self.is_renewed() && self.gate.slot_table().hand_over(id, limit) {
             return;
         }
@@ -141,7 +142,8 @@ impl SlotGuard {
     /// current message and close the connection.
     pub fn is_valid(&self) -> bool {
         let inner = &self.slot.throttle.inner;
-        let (gate, id) = (&self.slot.gate, self.slot.id());
+        let gate = &self.slot.gate;
+        let id = self.slot.id();
         let is_within_share = || gate.is_within_share(id, &inner.share(gate, &gate.limits()));
         if self.slot.is_aside() {
             // `take_back` decides.
@@ -166,7 +168,8 @@ impl SlotGuard {
     /// The same applies if the ceiling for connections was lowered, or if the path is paused or capped for long.
     pub fn is_wanted(&self) -> bool {
         let stop = self.slot.gate.check_open(&self.waiter);
-        let (mut slot_table, id) = (self.slot.gate.slot_table(), self.slot.id());
+        let mut slot_table = self.slot.gate.slot_table();
+        let id = self.slot.id();
         stop.is_err_and(|wait| wait.retry_after > MAX_STOP)
             || slot_table.is_revoked(id)
             || !slot_table.aside.contains(id) && slot_table.should_yield_to_worker(id)

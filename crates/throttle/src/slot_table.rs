@@ -220,8 +220,8 @@ impl SlotTable {
         let Some(entry) = self.slots.get(&id) else {
             return false;
         };
-        let (is_protected, holder) =
-            (entry.since.elapsed() < MIN_SLOT_TIME, entry.waiter.next_class());
+        let is_protected = entry.since.elapsed() < MIN_SLOT_TIME;
+        let holder = entry.waiter.next_class();
         let yields_to = |slot_waiter: &SlotWaiter| match (holder, slot_waiter.waiter.class()) {
             (None, _) | (Some(Class::Bulk), Class::Transactional) => true,
             (Some(Class::Transactional), _) | (Some(Class::Bulk), Class::Bulk) => !is_protected,
@@ -304,7 +304,8 @@ impl SlotTable {
         self.tenants.record(class, &*slot_waiter.waiter);
         entry.address = slot_waiter.address.clone();
         entry.waiter = Arc::clone(&slot_waiter.waiter);
-        (entry.since, entry.is_vacated) = (Instant::now(), false);
+        entry.since = Instant::now();
+        entry.is_vacated = false;
         slot_waiter.assigned = Some(id);
         slot_waiter.yielding_slot = None;
         slot_waiter.wakeup.notify_one();
@@ -453,7 +454,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slot_passes_to_a_session_that_has_none() {
         let mut slot_table = SlotTable::new();
-        let (holder, waits) = (waiter(Class::Bulk), waiter(Class::Bulk));
+        let holder = waiter(Class::Bulk);
+        let waits = waiter(Class::Bulk);
         slot_table.insert(0, &mx(), &holder, Instant::now());
         assert!(
             slot_table.add_waiter(&mx(), &holder).is_none()

@@ -190,7 +190,8 @@ impl Throttle {
         waiter: &Arc<dyn Waiter>,
         terms: Option<LeaseTerms>,
     ) -> Result<(), SlotDenial> {
-        let (gate, asked_at) = (&slot.gate, Instant::now());
+        let gate = &slot.gate;
+        let asked_at = Instant::now();
         let share = self.inner.share(gate, limits);
         if self.inner.reconnected_recently()
             && gate.slot_table().len() >= share.connections() as usize
@@ -382,7 +383,8 @@ impl Inner {
     /// Sets the limits of `gate`, and those of the group with which it shares a warm-up.
     pub(crate) fn set_limits(&self, gate: &Gate, limits: &Limits) {
         if let (Some((group, per_day)), Scope::Path(path)) = (limits.shared_warm_up, &gate.scope) {
-            let (provider, source) = (Provider::new(group), path.source.clone());
+            let provider = Provider::new(group);
+            let source = path.source.clone();
             let scope = Scope::Path(Path { provider, source });
             let group = self.gate(scope, &Limits::new(None, 1).with_warm_up(per_day));
             gate.group.get_or_init(|| group);

@@ -237,8 +237,8 @@ mod tests {
     fn a_waiter_whose_mail_turns_urgent_while_it_waits_goes_first() {
         let queue = TokenQueue::default();
         let fake = FakeWaiter::new(Class::Bulk);
-        let (first, second) =
-            (queue.join(&waiter(Class::Bulk)), queue.join(&(Arc::clone(&fake) as Arc<dyn Waiter>)));
+        let first = queue.join(&waiter(Class::Bulk));
+        let second = queue.join(&(Arc::clone(&fake) as Arc<dyn Waiter>));
         assert!(first.has_turn());
         fake.change(Class::Transactional);
         assert!(!first.has_turn() && second.has_turn());
@@ -253,14 +253,16 @@ mod tests {
         sleeping.wakeup().await;
         let urgent = queue.join(&waiter(Class::Transactional));
         sleeping.wakeup().await;
-        let (waiting, passing) = (urgent.turn(), async { sleeping.has_turn() });
+        let waiting = urgent.turn();
+        let passing = async { sleeping.has_turn() };
         assert!(!tokio::join!(passing, waiting).0);
     }
 
     #[tokio::test]
     async fn a_leaving_waiter_passes_the_turn_on() {
         let queue = TokenQueue::default();
-        let (first, second) = (queue.join(&waiter(Class::Bulk)), queue.join(&waiter(Class::Bulk)));
+        let first = queue.join(&waiter(Class::Bulk));
+        let second = queue.join(&waiter(Class::Bulk));
         first.turn().await;
         let leaving = async { drop(first) };
         tokio::join!(second.turn(), leaving);

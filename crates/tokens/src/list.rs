@@ -51,7 +51,8 @@ mod tests {
     #[test]
     fn a_list_is_read_behind_its_own_token_alone() {
         let keys = Keys::new(&[1; 32], &[]);
-        let (ann, bob) = (token("ann@b.example"), token("bob@b.example"));
+        let ann = token("ann@b.example");
+        let bob = token("bob@b.example");
         let text = ann.mint_link("news & více", &keys);
         let (first, list) = text.split_once('-').unwrap();
         assert_eq!(first, ann.mint(Unsubscribe, &keys));

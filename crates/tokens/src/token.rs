@@ -251,7 +251,8 @@ mod tests {
     #[test]
     fn no_forged_token_passes() {
         let mut random = StdRng::seed_from_u64(1);
-        let (ours, others) = (keys(1), keys(2));
+        let ours = keys(1);
+        let others = keys(2);
         let good = BASE32
             .decode(token("acme", "ann@b.example", 3).mint(ReturnPath, &ours).as_bytes())
             .unwrap();

@@ -114,7 +114,8 @@ impl Rewriter {
             return None;
         }
         let added: usize = edits.iter().map(|(_, edit)| edit.text().len()).sum();
-        let (mut out, mut copied) = (Vec::with_capacity(html.len() + added), 0);
+        let mut out = Vec::with_capacity(html.len() + added);
+        let mut copied = 0;
         for (place, edit) in edits {
             out.extend_from_slice(&html[copied..place.start]);
             out.extend_from_slice(edit.text().as_bytes());
@@ -140,7 +141,8 @@ impl Rewriter {
             if self.links_left == 0 {
                 break;
             }
-            let (value, quote) = (&html[anchor.href.clone()], quote(html, anchor));
+            let value = &html[anchor.href.clone()];
+            let quote = quote(html, anchor);
             let edit = if says_unsubscribe(&html[anchor.content..]) {
                 None
             } else if varies(&anchor.href) {

@@ -69,7 +69,8 @@ impl Document {
 
 /// Reads `html`. `None` if it ends inside a tag, a comment or raw text, because programs repair that in different ways.
 pub(crate) fn scan(html: &[u8]) -> Option<Document> {
-    let (mut cursor, mut document) = (Cursor { html, at: 0 }, Document::default());
+    let mut cursor = Cursor { html, at: 0 };
+    let mut document = Document::default();
     while cursor.skip_past(b'<').is_some() {
         let start = cursor.at - 1;
         match html[cursor.at..] {
@@ -100,7 +101,8 @@ pub(crate) fn scan(html: &[u8]) -> Option<Document> {
 
 /// The links in the `text` of a comment such as `<!--[if mso]> ... <![endif]-->`.
 fn conditional_links(html: &[u8], text: Range<usize>) -> impl Iterator<Item = Anchor> {
-    let (html, at) = (&html[..text.end], text.start);
+    let html = &html[..text.end];
+    let at = text.start;
     let is_conditional = html.get(at..at + 3).is_some_and(|it| is(it, "[if"));
     let at = if is_conditional { at } else { text.end };
     let mut cursor = Cursor { html, at };
@@ -131,7 +133,8 @@ impl<'a> Cursor<'a> {
     fn element(&mut self, name: &[u8], links: &[&str]) -> Option<Option<Anchor>> {
         let html = self.html;
         if is_any(name, links) {
-            let (mut href, mut is_exempt) = (None, false);
+            let mut href = None;
+            let mut is_exempt = false;
             self.attributes(|name, value| {
                 if is(name, "href") {
                     href.get_or_insert(value);
@@ -163,7 +166,8 @@ impl<'a> Cursor<'a> {
     fn attributes(&mut self, mut visit: impl FnMut(&[u8], Range<usize>)) -> Option<()> {
         loop {
             self.skip_until(|byte| !byte.is_ascii_whitespace() && byte != b'/');
-            let (start, first) = (self.at, self.peek()?);
+            let start = self.at;
+            let first = self.peek()?;
             self.at += 1;
             if first == b'>' {
                 return Some(());
@@ -228,7 +232,8 @@ impl<'a> Cursor<'a> {
 
     /// Moves to the first byte that `is_end`, or to the end. Returns what it has passed.
     fn skip_until(&mut self, is_end: impl Fn(u8) -> bool) -> Range<usize> {
-        let (start, rest) = (self.at, &self.html[self.at..]);
+        let start = self.at;
+        let rest = &self.html[self.at..];
         self.at += rest.iter().position(|byte| is_end(*byte)).unwrap_or(rest.len());
         start..self.at
     }

@@ -10,7 +10,8 @@ pub fn fill(message: &mut [u8], token: &str) {
     if token.len() != PLACEHOLDER.len() {
         return;
     }
-    let (placeholder, mut at) = (Finder::new(PLACEHOLDER), 0);
+    let placeholder = Finder::new(PLACEHOLDER);
+    let mut at = 0;
     while let Some(found) = placeholder.find(&message[at..]) {
         at += found + token.len();
         message[at - token.len()..at].copy_from_slice(token.as_bytes());

@@ -53,7 +53,8 @@ mod tests {
     #[test]
     fn each_owner_has_a_limit_of_its_own() {
         let requests = InProgress::new(2);
-        let (first, second) = (requests.admit("acme"), requests.admit("acme"));
+        let first = requests.admit("acme");
+        let second = requests.admit("acme");
         assert!(second.is_ok() && requests.admit("acme").is_err());
         assert!(requests.admit("globex").is_ok());
         drop(first);

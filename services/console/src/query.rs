@@ -96,7 +96,8 @@ fn address(word: &str) -> String {
 /// part of the subject. After a name, angle brackets hold an address, as mail programs copy it.
 fn parse(text: &str, calendar: &Calendar<'_>) -> Result<SearchRequest, Status> {
     let mut request = SearchRequest::default();
-    let (mut subject, mut plain) = (Vec::new(), 0);
+    let mut subject = Vec::new();
+    let mut plain = 0;
     for word in split(text) {
         let (name, value) = word.split_once(':').unwrap_or_default();
         let value = value.to_owned();
@@ -173,7 +174,9 @@ fn unknown(name: &str, value: &str) -> Status {
 
 /// Splits at spaces, except after a filter's name and in quotes. In quotes, a backslash escapes the next character.
 fn split(text: &str) -> Vec<String> {
-    let (mut words, mut word, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut is_quoted = false;
     // The names of header fields are pasted with a capital. "Status:" may well begin a subject.
     let is_filter = |word: &str| {
         FILTERS.iter().any(|(name, _)| *name == word) || matches!(word, "To" | "From" | "Subject")

@@ -93,7 +93,8 @@ impl<'a> Report<'a> {
 
     /// The total of the same length of time before the range. `None` if it is not known, or has no mail.
     pub(crate) async fn before(&self) -> Option<Counts> {
-        let (start, (_, _, length, periods)) = (start(self.range, self.visit), self.range);
+        let start = start(self.range, self.visit);
+        let (_, _, length, periods) = self.range;
         let request = StatisticsRequest {
             since: Some(at(start - length * periods)),
             until: Some(at(start)),

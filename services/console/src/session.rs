@@ -87,7 +87,8 @@ impl Sessions {
             Cookie::Attempt => ATTEMPT_LIFETIME.as_secs(),
             Cookie::Notice => NOTICE_LIFETIME.as_secs(),
         };
-        let (name, now) = (cookie.name(), self.clock.now().as_second());
+        let name = cookie.name();
+        let now = self.clock.now().as_second();
         let plain = format!("{} {text}", now.saturating_add_unsigned(seconds));
         let failed = || Status::internal("the cookie could not be written");
         let sealed = self.sealer.seal(plain.as_bytes(), name);

@@ -39,7 +39,8 @@ impl Admin for AdminService {
     ) -> Result<Response<SendingDomain>, Status> {
         let caller = Caller::of(&request);
         let AddDomainRequest { tenant, name, dkim, return_path_label } = request.into_inner();
-        let (tenant, name) = (caller.one_tenant(&tenant)?, domain_name(&name)?);
+        let tenant = caller.one_tenant(&tenant)?;
+        let name = domain_name(&name)?;
         self.tenants.check_exists(&tenant)?;
         let label = (!return_path_label.is_empty())
             .then(|| label("return_path_label", &return_path_label, &name));
@@ -53,7 +54,8 @@ impl Admin for AdminService {
     ) -> Result<Response<SendingDomain>, Status> {
         let caller = Caller::of(&request);
         let GetDomainRequest { tenant, name } = request.into_inner();
-        let (tenant, name) = (caller.tenant(&tenant)?, domain_name(&name)?);
+        let tenant = caller.tenant(&tenant)?;
+        let name = domain_name(&name)?;
         let found = self.domains.find(tenant.as_ref(), &name)?;
         Ok(Response::new(self.domains.show(&found)))
     }
@@ -76,7 +78,8 @@ impl Admin for AdminService {
     ) -> Result<Response<SendingDomain>, Status> {
         let caller = Caller::of(&request);
         let VerifyDomainRequest { tenant, name } = request.into_inner();
-        let (tenant, name) = (caller.tenant(&tenant)?, domain_name(&name)?);
+        let tenant = caller.tenant(&tenant)?;
+        let name = domain_name(&name)?;
         let found = self.domains.find(tenant.as_ref(), &name)?;
         let verified = self.domains.verify(&found).await?;
         Ok(Response::new(verified))
@@ -88,7 +91,8 @@ impl Admin for AdminService {
     ) -> Result<Response<SendingDomain>, Status> {
         let caller = Caller::of(&request);
         let RotateDkimRequest { dkim, tenant, name, revision } = request.into_inner();
-        let (tenant, name) = (caller.tenant(&tenant)?, domain_name(&name)?);
+        let tenant = caller.tenant(&tenant)?;
+        let name = domain_name(&name)?;
         let found = self.domains.find(tenant.as_ref(), &name)?.at(revision)?;
         let rotated = self.domains.rotate(&found, dkim).await?;
         Ok(Response::new(rotated))
@@ -100,7 +104,8 @@ impl Admin for AdminService {
     ) -> Result<Response<SendingDomain>, Status> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
-        let (tenant, name) = (caller.tenant(&request.tenant)?, domain_name(&request.name)?);
+        let tenant = caller.tenant(&request.tenant)?;
+        let name = domain_name(&request.name)?;
         let label = label("label", &request.label, &name)?;
         let found = self.domains.find(tenant.as_ref(), &name)?.at(request.revision)?;
         let changed = self.domains.set_return_path(&found, label).await?;
@@ -113,7 +118,8 @@ impl Admin for AdminService {
     ) -> Result<Response<RemoveDomainResponse>, Status> {
         let caller = Caller::of(&request);
         let RemoveDomainRequest { tenant, name, revision } = request.into_inner();
-        let (tenant, name) = (caller.tenant(&tenant)?, domain_name(&name)?);
+        let tenant = caller.tenant(&tenant)?;
+        let name = domain_name(&name)?;
         let found = self.domains.find(tenant.as_ref(), &name)?.at(revision)?;
         self.domains.remove(&found, revision).await?;
         Ok(Response::new(RemoveDomainResponse {}))
@@ -144,7 +150,8 @@ impl Admin for AdminService {
         &self,
         request: Request<UpdateTenantRequest>,
     ) -> Result<Response<v1::Tenant>, Status> {
-        let (caller, key) = (Caller::of(&request), self.calling_key(&request)?);
+        let caller = Caller::of(&request);
+        let key = self.calling_key(&request)?;
         let request = request.into_inner();
         let (name, revision) = request
             .tenant
@@ -178,7 +185,8 @@ impl Admin for AdminService {
         &self,
         request: Request<CreateKeyRequest>,
     ) -> Result<Response<CreateKeyResponse>, Status> {
-        let (caller, creator) = (Caller::of(&request), self.calling_key(&request)?);
+        let caller = Caller::of(&request);
+        let creator = self.calling_key(&request)?;
         let request = request.into_inner();
         let tenant = caller.one_tenant(&request.tenant)?;
         let created = self.tenants.create_key(&tenant, creator.as_deref(), request);
@@ -189,7 +197,8 @@ impl Admin for AdminService {
         &self,
         request: Request<ChangeKeyRequest>,
     ) -> Result<Response<v1::ApiKey>, Status> {
-        let (caller, creator) = (Caller::of(&request), self.calling_key(&request)?);
+        let caller = Caller::of(&request);
+        let creator = self.calling_key(&request)?;
         let ChangeKeyRequest {
             tenant,
             name,
@@ -224,7 +233,8 @@ impl Admin for AdminService {
         &self,
         request: Request<RevokeKeyRequest>,
     ) -> Result<Response<RevokeKeyResponse>, Status> {
-        let (caller, revoker) = (Caller::of(&request), self.calling_key(&request)?);
+        let caller = Caller::of(&request);
+        let revoker = self.calling_key(&request)?;
         let RevokeKeyRequest { tenant, name, revision } = request.into_inner();
         let tenant = caller.one_tenant(&tenant)?;
         let revoked = self.tenants.revoke_key(&tenant, revoker.as_deref(), &name, revision);

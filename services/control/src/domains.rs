@@ -85,7 +85,8 @@ impl Domains {
         }
         let known = self.directory.list(&domain_prefix(Some(tenant))).len();
         check_limit(caller, known)?;
-        let (sealer, now) = (self.prepared()?, self.clock.now());
+        let sealer = self.prepared()?;
+        let now = self.clock.now();
         let mut domain = SendingDomain::new(tenant.clone(), name.clone(), now);
         domain.return_path_label = label.unwrap_or_default();
         let making = self.compute(move || {
@@ -159,7 +160,8 @@ impl Domains {
         dkim: Option<v1::DkimOptions>,
     ) -> Result<v1::SendingDomain, Status> {
         let sealer = self.prepared()?;
-        let (domain, now) = (found.domain.clone(), self.clock.now());
+        let domain = found.domain.clone();
+        let now = self.clock.now();
         let rotating =
             self.compute(move || dkim_keys::rotate(&domain, &KeyChoice::read(dkim)?, &sealer, now));
         let mut domain = rotating.await?;

@@ -71,7 +71,8 @@ impl Limits for LimitsService {
         let provider = self.known_provider(&wire.provider).await?;
         let given =
             api::limits_from_wire(&wire).map_err(|(field, problem)| invalid(field, &problem))?;
-        let (key, published) = (limits_key(&provider), self.defaults.published(&provider));
+        let key = limits_key(&provider);
+        let published = self.defaults.published(&provider);
         let mut settings = given;
         let mut edit = |stored: Option<&DirectoryRecord>| {
             settings = match stored {

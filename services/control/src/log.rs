@@ -91,7 +91,8 @@ impl Log for LogService {
         let counted = record.map(|record| {
             record.map(|it| api::tenant_settings(&it).counted_tags).unwrap_or_default()
         });
-        let (request, now) = (request.into_inner(), self.tenants.clock.now());
+        let request = request.into_inner();
+        let now = self.tenants.clock.now();
         let asked = requests::statistics(request, counted.as_deref(), now)?;
         let table = log.statistics(tenant.as_ref(), &asked).await;
         let answer = answers::statistics(table.map_err(status)?, &asked.dimensions);

@@ -201,7 +201,8 @@ pub(crate) async fn page(
     tenant: &Tenant,
     jobs: &[JobId],
 ) -> Result<(Vec<JobStatus>, String), Status> {
-    let (mut page, mut bytes) = (Vec::<JobStatus>::new(), 0);
+    let mut page = Vec::<JobStatus>::new();
+    let mut bytes = 0;
     for part in jobs.chunks(READ_CONCURRENCY) {
         let timelines = history.timelines(tenant, part).await.map_err(history_unavailable)?;
         for (job, timeline) in timelines {

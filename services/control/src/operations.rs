@@ -89,7 +89,8 @@ impl Operations for OperationsService {
         };
         let mut answer = query.answer(&found);
         if self.may_count_removed_tenant(&caller, found.as_of, answer.total.as_ref()) {
-            (answer.rows, answer.more_rows) = (Vec::new(), 0);
+            answer.rows = Vec::new();
+            answer.more_rows = 0;
             answer.total = Some(TopRow::default());
         }
         answer.suspensions = query.suspensions.iter().map(|order| suspension(order)).collect();

@@ -44,7 +44,8 @@ pub(crate) fn start(
     access: &Access,
     tasks: &Tasks,
 ) -> anyhow::Result<(UsersServer<UsersService>, LoginServer<LoginService>)> {
-    let (staff, console_url) = (Staff::of(tenants), settings.console_url.clone());
+    let staff = Staff::of(tenants);
+    let console_url = settings.console_url.clone();
     let provider =
         settings.oidc.clone().map(|oidc| Provider::new(oidc, &console_url)).transpose()?;
     let mailer = Mailer::start(staff.clone(), console_url.clone(), access.own_mail.clone(), tasks);

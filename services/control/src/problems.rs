@@ -100,7 +100,8 @@ pub(crate) fn head(mut problems: impl Iterator<Item = Problem>) -> Vec<String> {
 }
 
 async fn count(problems: Problems, metrics: Metrics) {
-    let (gauge, mut lists) = (metrics.gauge(&PROBLEMS), problems.watch());
+    let gauge = metrics.gauge(&PROBLEMS);
+    let mut lists = problems.watch();
     gauge.set(kinds::ALL.iter().map(|kind| ([kind.name, kind.severity.as_str()], 0.0)));
     while lists.changed().await.is_ok() {
         let list = problems.list();

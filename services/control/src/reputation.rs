@@ -63,7 +63,8 @@ impl Reputation for ReputationService {
         if let Some(tenant) = &only {
             self.tenants.check_exists(tenant)?;
         }
-        let (position, now) = (self.guard.position(), self.orders.clock.now());
+        let position = self.guard.position();
+        let now = self.orders.clock.now();
         let (tenants, next_page_token) = self.tenant_page(only.as_ref(), &request, now).await?;
         let counted_at = position.as_ref().map(|position| position.stored_at);
         let sources = if only.is_none() && request.page_token.is_empty() {

@@ -120,7 +120,8 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
         suppressions::start(list, queue, feed.clone(), &logged, Arc::clone(clock), memory, tasks)
             .await?;
     let operations = operations(&deps, tenants.clone(), logged.clone(), tasks).await?;
-    let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
+    let sealer = deps.domains.sealer.clone();
+    let dialable = deps.webhook_addresses.clone();
     let webhooks = webhooks::start(queue, records, tenants.clone(), sealer, dialable).await;
     let remover = Remover {
         webhooks: webhooks.clone(),

@@ -122,7 +122,8 @@ impl Suppressions for SuppressionsService {
         &self,
         request: Request<Streaming<ImportSuppressionsRequest>>,
     ) -> Result<Response<Self::ImportStream>, Status> {
-        let (writer, memory) = (Arc::clone(&self.writer), Arc::clone(&self.memory));
+        let writer = Arc::clone(&self.writer);
+        let memory = Arc::clone(&self.memory);
         let import = Import::new(writer, memory, request, self.tasks.clone());
         Ok(Response::new(Box::pin(import.answers())))
     }

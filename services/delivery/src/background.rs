@@ -52,13 +52,15 @@ impl Background {
         records: &Records,
         shutdown: &Shutdown,
     ) -> (Self, QueueState) {
-        let (tasks, end) = (Tasks::new(shutdown.clone()), Shutdown::default());
+        let tasks = Tasks::new(shutdown.clone());
+        let end = Shutdown::default();
         let (events, record_events) = queue.event_recorder(api::encode_batch);
         let (leases, keep_leases) = queue.job_leases();
         let members = Arc::new(queue.members());
         tasks.spawn_vital("record events", until(Shutdown::default(), record_events));
         tasks.spawn_vital("keep job leases", until(end.clone(), keep_leases));
-        let (membership, leave) = (Arc::clone(&members), shutdown.clone());
+        let membership = Arc::clone(&members);
+        let leave = shutdown.clone();
         tasks.spawn_vital("keep membership", async move { until(leave, membership.keep()).await });
         let queue_state = QueueState {
             cancellations: records.cancellations().await,

@@ -176,7 +176,8 @@ impl Inspection {
         let ids: HashSet<JobId> = ids.collect();
         let mut jobs: Vec<HeldJob> = Vec::new();
         for site in self.sites.all().iter().filter(|_| !ids.is_empty()) {
-            let (waiting, pace) = (site.waiting() as u64, site.jobs_per_second());
+            let waiting = site.waiting() as u64;
+            let pace = site.jobs_per_second();
             let (limit, detail) = limit(&self.sites, site);
             site.inspect(|job| {
                 if ids.contains(&job.job.id) {
@@ -245,6 +246,7 @@ fn silence(sites: &Sites, site: &Site) -> Option<(Limit, String)> {
         Awaited::Connection => (Limit::NoConnection, "answer"),
         Awaited::Greeting => (Limit::SilentServer, "greeting"),
     };
-    let (host, seconds) = (&wait.host, wait.time().as_secs());
+    let host = &wait.host;
+    let seconds = wait.time().as_secs();
     Some((limit, format!("no {missing} from {host} for {seconds}s")))
 }

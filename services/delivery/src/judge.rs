@@ -175,7 +175,8 @@ impl Judge {
         let event = &mut judgement.event;
         let is_temporary = event.reply.as_ref().is_some_and(|reply| !reply.is_permanent());
         if let Some(next) = event.next_attempt_at.as_mut().filter(|_| is_temporary) {
-            let (now, step) = (event.occurred_at, event.attempt.saturating_sub(PACED_RETRIES));
+            let now = event.occurred_at;
+            let step = event.attempt.saturating_sub(PACED_RETRIES);
             let sooner = match step {
                 0 => now.checked_add(PACED_DELAY).ok(),
                 step => self.backoff.next(step, now, job.expires_at),

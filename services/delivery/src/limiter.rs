@@ -108,7 +108,8 @@ impl Limiter {
         let built_in =
             routing::Providers::with(Vec::new()).context("read the built-in providers")?;
         let known = built_in.names().map(Provider::new).chain(config.named_providers());
-        let (configured, copies) = (config.limits.clone(), saved.clone());
+        let configured = config.limits.clone();
+        let copies = saved.clone();
         throttle.restore_from(move |scope| copies.get(&key(scope))?.value.ok());
         let limiter = Self {
             table: Derived::new(directory, move |directory| {

@@ -255,7 +255,8 @@ impl Tally {
 
     /// Starts the series of a source and a provider at zero.
     pub(crate) fn expect_mail_on(&self, path: &Path) {
-        let (source, provider) = (path.source.as_str(), self.label(&path.provider));
+        let source = path.source.as_str();
+        let provider = self.label(&path.provider);
         for outcome in ["delivered", "deferred", "bounced", BLOCKED] {
             self.source_outcomes.add(0, &[source, provider, outcome]);
         }
@@ -275,9 +276,11 @@ impl Tally {
 
     /// Counts `event`, which settles the job.
     pub(crate) fn settled(&self, active: &ActiveJob, event: &Event) {
-        let (job, hop) = (&active.job, event.hop.as_ref());
+        let job = &active.job;
+        let hop = event.hop.as_ref();
         let provider = hop.map(|hop| self.label(&hop.provider));
-        let (class, outcome) = (job.class.as_str(), event.kind.as_str());
+        let class = job.class.as_str();
+        let outcome = event.kind.as_str();
         let provider_label = provider.unwrap_or(UNKNOWN);
         self.outcomes.add(1, &[provider_label, class, outcome]);
         let tenant = self.tenants.label(job.tenant.as_str());

@@ -36,7 +36,8 @@ pub(crate) async fn report(intake: Arc<Intake>, dns: Records, problems: Problems
 
 fn outages(pools: &Pools) -> impl Iterator<Item = Problem> {
     pools.outlets().filter_map(move |outlet| {
-        let ((fault, since), name) = (outlet.outage()?, outlet.name());
+        let (fault, since) = outlet.outage()?;
+        let name = outlet.name();
         let way = outlet.connector.relay().map_or("source", |_| "relay");
         let summary = sentence(&format!("The {way} {name} does not work: {fault}"));
         let problem = kinds::SOURCE_DOWN.about(name, summary).since(since);

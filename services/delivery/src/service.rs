@@ -100,18 +100,22 @@ impl Delivery {
     /// Sends mail until `shutdown`. Then finishes the jobs in progress, or returns them.
     pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
         let Self { config, deps, connector } = self;
-        let (queue, history) = (deps.queue.clone(), deps.history.clone());
-        let (health, measured) = (deps.health.clone(), deps.metrics.clone());
+        let queue = deps.queue.clone();
+        let history = deps.history.clone();
+        let health = deps.health.clone();
+        let measured = deps.metrics.clone();
         let list = deps.records.problems().clone();
         let dns = routing::Records::new(config.dns_servers.clone()).context("prepare DNS")?;
         let tasks = Tasks::new(shutdown.child());
         let (background, queue_state) =
             Background::start(&queue, &deps.records, tasks.shutdown()).await;
-        let (leases, members) = (&background.leases, &background.members);
+        let leases = &background.leases;
+        let members = &background.members;
         leases.record_start(members.queue_started_by().await);
 
         let intake = assemble(&config, deps, connector, queue_state, &tasks).await?;
-        let (sites, in_progress) = (intake.sites.clone(), intake.duplicates.clone());
+        let sites = intake.sites.clone();
+        let in_progress = intake.duplicates.clone();
         let bodies = intake.settler.bodies.clone();
         tasks.keep_draining("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
         serve_inspection(&queue, &intake, members, &measured, &tasks);
@@ -143,7 +147,8 @@ fn serve_inspection(
     tasks: &Tasks,
 ) {
     let runnable = Runnable::observed_by(metrics, members);
-    let (inspection, queue) = (Inspection::of(intake, runnable), queue.clone());
+    let inspection = Inspection::of(intake, runnable);
+    let queue = queue.clone();
     tasks.keep("serve inspection", inspection.answer(queue, Arc::clone(members)));
 }
 
@@ -199,7 +204,8 @@ async fn assemble(
         ..
     } = deps;
     let bodies = shared_bodies(&queue, tasks).await?;
-    let (judge, duplicates) = (Arc::new(judge(config)?), Duplicates::default());
+    let judge = Arc::new(judge(config)?);
+    let duplicates = Duplicates::default();
     let settler = Arc::new(Settler {
         publisher: queue.publisher(),
         bodies: bodies.clone(),
@@ -215,7 +221,8 @@ async fn assemble(
         troubles: Troubles::default(),
         shutdown: tasks.shutdown().clone(),
     });
-    let (directory, token_keys) = (queue_state.directory, return_path_keys.clone());
+    let directory = queue_state.directory;
+    let token_keys = return_path_keys.clone();
     let signatures = Signatures::new(directory.clone(), sealer, tasks.clone());
     signatures.check_secret();
     metrics::observe(&metrics, &throttle, &duplicates);
@@ -275,7 +282,8 @@ fn sources(
     configured: Connector,
     tasks: &Tasks,
 ) -> Arc<Sources> {
-    let (directory, clock) = (queue_state.directory.clone(), Arc::clone(&deps.clock));
+    let directory = queue_state.directory.clone();
+    let clock = Arc::clone(&deps.clock);
     let sources = Arc::new(Sources::new(directory, configured, deps.sealer.clone(), clock));
     metrics::observe_sources(&deps.metrics, &sources);
     tasks.keep("watch sources", Arc::clone(&sources).watch());
@@ -312,8 +320,10 @@ fn limiter(
     queue_state: &QueueState,
     tasks: &Tasks,
 ) -> anyhow::Result<Arc<Limiter>> {
-    let (directory, saved) = (queue_state.directory.clone(), queue_state.paths.clone());
-    let (throttle, clock) = (deps.throttle.clone(), Arc::clone(&deps.clock));
+    let directory = queue_state.directory.clone();
+    let saved = queue_state.paths.clone();
+    let throttle = deps.throttle.clone();
+    let clock = Arc::clone(&deps.clock);
     let warm_ups = queue_state.warm_ups.clone();
     let limiter = Arc::new(Limiter::new(config, directory, saved, warm_ups, throttle, clock)?);
     limits::observe(&deps.metrics, &limiter);
@@ -328,7 +338,8 @@ fn judge(config: &Config) -> anyhow::Result<Judge> {
 
 /// Runs the periodic work of the sites every second, until shutdown.
 async fn maintain_sites(intake: Arc<Intake>, tasks: Tasks) {
-    let (sites, shutdown) = (&intake.sites, tasks.shutdown());
+    let sites = &intake.sites;
+    let shutdown = tasks.shutdown();
     let mut interval = tokio::time::interval(Duration::from_secs(1));
     while !shutdown.is_requested() {
         tokio::select! {

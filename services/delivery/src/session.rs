@@ -130,7 +130,8 @@ impl SessionLoop<'_> {
     /// memory for bodies while they wait for more would block each other.
     async fn look_ahead(&mut self, current: &Outgoing) {
         if self.site.is_prompt() && !is_large(current.active.job.body_size) {
-            let (encoding, permit) = (self.encoding(), &self.permit);
+            let encoding = self.encoding();
+            let permit = &self.permit;
             self.following =
                 try_next_message(self.sender, self.site, encoding, &self.claim, permit).await;
         }
@@ -139,7 +140,9 @@ impl SessionLoop<'_> {
     /// Sends a message, followed by the envelope of the next one. Releases the next one if the
     /// session stalls or shutdown begins.
     async fn send(&mut self, outgoing: &Outgoing) -> Disposition {
-        let (sender, site, is_first) = (self.sender, self.site, self.is_first());
+        let sender = self.sender;
+        let site = self.site;
+        let is_first = self.is_first();
         self.sending = sender.clock.now();
         let next = self.following.as_ref();
         let next = next.map(|outgoing| outgoing.envelope.clone());
@@ -240,7 +243,8 @@ impl SessionLoop<'_> {
     /// Withdraws a pipelined envelope, if there is one. Shutdown does not wait for this, because no
     /// content was sent.
     async fn withdraw_envelope(&mut self) {
-        let (Permit { slot, target }, session) = (&self.permit, &mut self.connection.session);
+        let Permit { slot, target } = &self.permit;
+        let session = &mut self.connection.session;
         tokio::select! {
             biased;
             () = self.sender.standings.watch(target, slot, session.withdraw()) => {}

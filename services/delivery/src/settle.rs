@@ -163,7 +163,8 @@ impl Settler {
         if active.initial_custody.was_elsewhere() {
             // An earlier worker may have stored a schedule before it died. That would send the job
             // again.
-            let (class, to) = (active.job.class, active.job.destination());
+            let class = active.job.class;
+            let to = active.job.destination();
             Box::pin(self.publisher.purge_schedule(class, to, job)).await?;
         }
         self.acknowledge(active, &completion).await;
@@ -271,7 +272,9 @@ impl Settler {
                 return false;
             }
             let payload = api::encode_job(job).into();
-            let (publisher, class, to) = (&self.publisher, job.class, job.destination());
+            let publisher = &self.publisher;
+            let class = job.class;
+            let to = job.destination();
             let stored = publisher.schedule(class, to, job.id, due, payload, batching);
             let error = match stored.await {
                 Ok(()) => return true,

@@ -207,7 +207,8 @@ impl Site {
     /// Adds a session if the waiting jobs need one. On `true`, the caller must start it.
     pub(crate) fn try_add_session(&self) -> bool {
         let mut state = self.lock();
-        let (waiting, max) = (state.waiting.len(), self.max_connections());
+        let waiting = state.waiting.len();
+        let max = self.max_connections();
         state.sessions.try_add(waiting, max, Instant::now())
     }
 
@@ -271,7 +272,8 @@ impl Site {
     /// Whether the site can be removed: it has no jobs, no sessions, and no state that later jobs
     /// need.
     pub(crate) fn is_unused(&self) -> bool {
-        let (state, now) = (self.lock(), Instant::now());
+        let state = self.lock();
+        let now = Instant::now();
         let is_idle = state.waiting.len() == 0 && state.sessions.is_unused(now);
         is_idle && !state.postponing.is_slow(now)
     }

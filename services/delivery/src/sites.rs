@@ -200,9 +200,11 @@ impl Sites {
     /// or down, or they have ended while their site may not send.
     pub(crate) fn take_misplaced(&self, pools: &Pools) -> Vec<ActiveJob> {
         self.pools_revision.store(pools.revision, Ordering::Relaxed);
-        let (now, mut misplaced) = (self.sender.clock.now(), Vec::new());
+        let now = self.sender.clock.now();
+        let mut misplaced = Vec::new();
         for site in self.all() {
-            let (pool, is_down) = (&site.pool, site.pool.is_down());
+            let pool = &site.pool;
+            let is_down = site.pool.is_down();
             let is_stopped = is_down || self.is_capped(&site) || site.is_failing();
             if pool.revision != pools.revision || is_down && pool.is_fallback() {
                 misplaced.extend(site.take_all());

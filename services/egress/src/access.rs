@@ -110,7 +110,9 @@ mod tests {
 
     #[test]
     fn a_connection_never_leaves_from_an_address_that_was_not_meant() {
-        let (dialled, first, second) = ("10.0.0.5", "203.0.113.5", "2001:db8::5");
+        let dialled = "10.0.0.5";
+        let first = "203.0.113.5";
+        let second = "2001:db8::5";
         for (configured, user, expected) in [
             (&[][..], "eu-1", Some(dialled)),
             (&[], dialled, Some(dialled)),

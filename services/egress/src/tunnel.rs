@@ -77,7 +77,8 @@ async fn read_request(client: TcpStream, access: &Access) -> Result<Request, Ref
         login = source.and_then(|source| bind(source).map_err(|_| Refusal::Bind));
         login.is_ok()
     });
-    let (accepted, socket) = (accepted.await, login?);
+    let accepted = accepted.await;
+    let socket = login?;
     let (client, _) = accepted.map_err(|_| Refusal::Handshake)?;
     let (client, command, target) = client.read_command().await.map_err(|_| Refusal::Handshake)?;
     let target = match (command, target) {

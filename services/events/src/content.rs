@@ -76,7 +76,8 @@ impl ContentWriter {
 
     /// Tries until the database has `messages`, except those that it refuses.
     async fn store(&self, tenant: &Tenant, messages: &[Content]) {
-        let (mut parts, mut has_warned) = (vec![messages], false);
+        let mut parts = vec![messages];
+        let mut has_warned = false;
         while let Some(part) = parts.pop() {
             match (self.try_store(tenant, part).await, part) {
                 (Ok(()), _) => {}

@@ -41,7 +41,8 @@ impl Applied {
 impl Forgotten {
     /// Whether `content` of `tenant` must not be kept.
     pub(crate) fn covers(&self, tenant: &Tenant, content: &Content) -> bool {
-        let (at, mut recipients) = (content.accepted_at, content.recipients.iter());
+        let at = content.accepted_at;
+        let mut recipients = content.recipients.iter();
         self.directory.was_removed_since(tenant, at)
             || recipients.any(|recipient| self.erasures.erased_since(tenant, *recipient, at))
     }

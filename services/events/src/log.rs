@@ -190,7 +190,8 @@ impl Log {
         batches: &[Batch],
         position: &Position,
     ) -> anyhow::Result<()> {
-        let (mut audited, mut entries) = (Vec::new(), Vec::new());
+        let mut audited = Vec::new();
+        let mut entries = Vec::new();
         for events in batches.iter().map(Batch::decode) {
             // The audit trail outlives a tenant.
             audited.extend(
@@ -231,7 +232,8 @@ fn position(cursor: Cursor, time: Timestamp) -> Position {
 async fn gather(
     batches: &mut (impl Stream<Item = Result<Batch, QueueError>> + Unpin),
 ) -> anyhow::Result<Vec<Batch>> {
-    let (mut gathered, mut bytes) = (Vec::new(), 0);
+    let mut gathered = Vec::new();
+    let mut bytes = 0;
     let mut next = timeout(IDLE, batches.next()).await;
     let until = Instant::now() + LINGER;
     while let Ok(batch) = next {

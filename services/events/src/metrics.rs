@@ -201,7 +201,8 @@ impl Tally {
                 readings.set(count as f64, &[label]);
             }
         });
-        let (owned, tenants) = (Arc::clone(&tally.owned), Names::first(MAX_TENANT_LABELS));
+        let owned = Arc::clone(&tally.owned);
+        let tenants = Names::first(MAX_TENANT_LABELS);
         metrics.observe(&WAITING, move |readings| {
             let owned = owned.lock();
             let mut waiting = BTreeMap::<&str, u64>::new();
@@ -273,7 +274,8 @@ impl LogTally {
                 }
             });
         }
-        let (written_until, started) = (Arc::clone(&tally.written_until), clock.now());
+        let written_until = Arc::clone(&tally.written_until);
+        let started = clock.now();
         metrics.observe(&LOG_LAG, move |readings| {
             let written_until = written_until.lock().unwrap_or(started);
             let lag = clock.now().duration_since(written_until);

@@ -42,7 +42,8 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
     let tasks = Tasks::new(shutdown.child());
     let drain_deadline = config.webhooks.timeout + DRAIN_GRACE;
     let erasures = deps.records.erasures().await;
-    let (directory, webhooks) = (deps.records.follow().await, deps.records.follow().await);
+    let directory = deps.records.follow().await;
+    let webhooks = deps.records.follow().await;
     // No event may be passed on before the records are loaded.
     if shutdown.is_requested() {
         return Ok(());

@@ -91,7 +91,8 @@ impl Checker {
         if self.lists.is_empty() && earlier.lists.is_empty() {
             return None;
         }
-        let (began, inputs) = (self.clock.now(), self.inputs());
+        let began = self.clock.now();
+        let inputs = self.inputs();
         let request = self.records.get(BLOCKLIST_REQUEST).map_or(0, |record| record.revision);
         let checked_at = earlier.checked_at.as_ref().and_then(api::timestamp_from_wire);
         let pause = if inputs == last.inputs { self.interval } else { MIN_INTERVAL };

@@ -143,7 +143,8 @@ impl Collector {
     /// Returns where the body of `mail` begins, if a trusted reporter has signed it. Fails if DNS does not answer, so that
     /// the reporter tries again.
     async fn authenticate(&self, mail: &Bytes) -> anyhow::Result<Option<usize>> {
-        let (mail, turn) = (mail.clone(), self.turn.acquire().await?);
+        let mail = mail.clone();
+        let turn = self.turn.acquire().await?;
         let hashing = self.tasks.compute("hash a DMARC report", move || Claim::of(&mail));
         let claim = hashing.await?.context("hash the report")?;
         drop(turn);
@@ -185,8 +186,10 @@ impl Collector {
                 let has = |name: &_| self.directory.get(&domain_key(tenant, name)).is_some();
                 self.store.retain(tenant, has).await.context("remove old histories")?;
             }
-            let (domain, parsed, sources, now) =
-                (domain.clone(), Arc::clone(parsed), Arc::clone(addresses), self.clock.now());
+            let domain = domain.clone();
+            let parsed = Arc::clone(parsed);
+            let sources = Arc::clone(addresses);
+            let now = self.clock.now();
             let adding = self.tasks.compute("add a DMARC report", move || {
                 let mut history = History::decode(&stored, &domain);
                 let own = Own { domain: &domain, sources: &sources };
@@ -215,7 +218,8 @@ impl Collector {
     }
 
     async fn addresses(&self) -> Addresses {
-        let (mut known, revision) = (self.addresses.lock().await, self.directory.source_revision());
+        let mut known = self.addresses.lock().await;
+        let revision = self.directory.source_revision();
         if let Some((at, of, addresses)) = &*known
             && at.elapsed() < ADDRESS_AGE
             && *of == revision

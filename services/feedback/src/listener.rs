@@ -104,7 +104,8 @@ impl Listener {
         mut session: Session,
         shutdown: Shutdown,
     ) {
-        let (client, replaced) = (session.client, session.connection.replaced.clone());
+        let client = session.client;
+        let replaced = session.connection.replaced.clone();
         let drain = async {
             tokio::select! {
                 () = shutdown.requested() => {}

@@ -150,7 +150,8 @@ impl Reader {
             return Ok(());
         }
         let known = self.look_up(&tenant, found.token.job(), received_at).await;
-        let (kind, content) = (found.kind, report.content.clone());
+        let kind = found.kind;
+        let content = report.content.clone();
         let event = event(&tenant, known, found, report);
         tracing::debug!(event = event.id, report = event.report_id, "report read");
         self.failures.note(&event, &content).await?;
@@ -191,7 +192,8 @@ impl Reader {
         }
     }
     async fn keep(&self, report: internal::Report, why: &'static str) -> Result<(), QueueError> {
-        let (id, client) = (report.id.clone(), report.client.parse().ok());
+        let id = report.id.clone();
+        let client = report.client.parse().ok();
         // A message to several addressees makes several reports, but is kept once.
         let mail = MessageId::derived(&[&report.content]).to_string();
         let kept = internal::Report { unread_reason: why.to_owned(), ..report };

@@ -163,7 +163,8 @@ impl Acceptor {
     /// Refuses a message from a domain that its tenant may not use. Returns a warning if receivers
     /// may refuse the message.
     fn check_domains(&self, draft: &Draft) -> Result<Option<String>, Refusal> {
-        let (alignment, tenant) = (&self.alignment, &draft.tenant);
+        let alignment = &self.alignment;
+        let tenant = &draft.tenant;
         let warning = alignment.check(tenant, &draft.author)?;
         if let Some(sender) = &draft.sender {
             alignment.check_sender(tenant, sender.domain())?;
@@ -232,7 +233,9 @@ impl Acceptor {
         day: u32,
         origin: &Origin,
     ) -> Result<(Draft, Option<SubmitRequest>), Refusal> {
-        let (own, config, origin) = (tenant.clone(), Arc::clone(&self.config), origin.clone());
+        let own = tenant.clone();
+        let config = Arc::clone(&self.config);
+        let origin = origin.clone();
         let check = move |request: SubmitRequest| {
             let claims_key = !request.idempotency_key.is_empty() && !request.dry_run;
             let keyed = claims_key.then(|| request.clone());

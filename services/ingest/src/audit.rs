@@ -125,7 +125,8 @@ async fn record_login(
     let forwarded_for = forwarded_for(request.headers());
     let mut answer = next.run(request).await;
     if let (Some(key), Some(method)) = (answer.extensions_mut().remove::<KnownKey>(), method) {
-        let (request, result) = (RequestBytes::default(), Some(Code::Ok));
+        let request = RequestBytes::default();
+        let result = Some(Code::Ok);
         // A call is recorded when it is dropped.
         drop(OpenCall { trail, key, method, recording, client, forwarded_for, request, result });
     }

@@ -148,7 +148,8 @@ impl Bouncer {
         last: &Failure,
         to: &Address,
     ) -> Result<(), Refusal> {
-        let (event, from) = (&last.event, self.postmaster(last, to));
+        let event = &last.event;
+        let from = self.postmaster(last, to);
         let request = SubmitRequest {
             idempotency_key: format!("bounce-mail/{}", event.id()),
             sender: "<>".to_owned(),

@@ -141,7 +141,8 @@ fn contents(files: &Tls) -> anyhow::Result<Contents> {
 }
 
 fn load(files: &Tls, (certificate, key): &Contents) -> anyhow::Result<CertifiedKey> {
-    let (certificate_file, key_file) = (files.certificate.display(), files.key.display());
+    let certificate_file = files.certificate.display();
+    let key_file = files.key.display();
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate).collect();
     let chain = chain.with_context(|| format!("read the certificate in {certificate_file}"))?;
     ensure!(

@@ -219,7 +219,8 @@ impl TryFrom<RawConfig> for Config {
         if let (Some(message), Some(memory)) = (max_message_size, memory) {
             check_memory(message, memory, &mut faults);
         }
-        let (minute, day) = (Duration::from_secs(60), Duration::from_secs(86_400));
+        let minute = Duration::from_secs(60);
+        let day = Duration::from_secs(86_400);
         let lifetime = "must be from 1min to 30d";
         let default_lifetime =
             faults.within("default_lifetime", default_lifetime, minute..=day * 30, lifetime);
@@ -244,7 +245,8 @@ impl TryFrom<RawConfig> for Config {
         if default_lifetime > max_lifetime && max_lifetime.is_some() {
             faults.add("default_lifetime", "must not be longer than ingest.max_lifetime");
         }
-        let (tls, smtp) = (raw.tls.check(&mut faults), raw.smtp.check(&mut faults));
+        let tls = raw.tls.check(&mut faults);
+        let smtp = raw.smtp.check(&mut faults);
         let https = raw.https.check(&mut faults);
         let admin_networks = networks("admin_networks", &raw.admin_networks, &mut faults);
         let trusted_proxies = networks("trusted_proxies", &raw.trusted_proxies, &mut faults);
@@ -331,7 +333,8 @@ mod tests {
     #[test]
     fn a_public_port_keeps_admin_keys_to_this_machine_and_the_named_networks() {
         let allowed = |listen: &str, named: &[&str]| {
-            let (listen, hostname) = (listen.to_owned(), "mail.shop.example".to_owned());
+            let listen = listen.to_owned();
+            let hostname = "mail.shop.example".to_owned();
             let raw = RawConfig {
                 https: RawHttps { listen, hostname, ..RawHttps::default() },
                 admin_networks: named.iter().map(ToString::to_string).collect(),

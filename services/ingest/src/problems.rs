@@ -117,7 +117,8 @@ mod tests {
         assert_eq!(used(0.69), None);
         assert_eq!(used(0.7).unwrap(), "storage_fills");
         assert_eq!(used(0.8).unwrap(), "storage_full");
-        let (monitor, problem) = ("http://n1:8222".to_owned(), "no space left".to_owned());
+        let monitor = "http://n1:8222".to_owned();
+        let problem = "no space left".to_owned();
         let silent = SetupError::Monitor { monitor: monitor.clone(), problem: problem.clone() };
         assert_eq!(kind(Err(silent)), None);
         let full = storage_problem(&Err(SetupError::CannotWrite { monitor, problem })).unwrap();

@@ -90,7 +90,8 @@ impl Layout {
     fn addressee(&self, request: &Request) -> Addressee {
         let authority = authority(request);
         let host = authority.as_ref().map_or("", Authority::host).trim_end_matches('.');
-        let (host, path) = (host.to_ascii_lowercase(), request.uri().path());
+        let host = host.to_ascii_lowercase();
+        let path = request.uri().path();
         let is_own = host == self.hostname;
         let is_call = request.headers().contains_key(header::AUTHORIZATION)
             || API_PATHS.iter().any(|start| path.starts_with(start));

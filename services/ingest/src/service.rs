@@ -116,7 +116,8 @@ impl Ingest {
     pub async fn access(&self, tasks: &Tasks) -> Access {
         let Self { config, deps, .. } = self;
         let directory = deps.records.follow::<model::DirectoryRecord>().await;
-        let (history, clock) = (deps.history.clone(), Arc::clone(&deps.clock));
+        let history = deps.history.clone();
+        let clock = Arc::clone(&deps.clock);
         let aws = deps.aws_keys.clone();
         let people = People { records: deps.records.follow().await, directory: directory.clone() };
         let keys = Arc::new(Keys::new(config.keys(), aws, people, history, clock));
@@ -157,7 +158,8 @@ impl Ingest {
         let clients = Tasks::new(tasks.shutdown().clone());
         smtp.serve(&config, keys, agent, Arc::clone(&memory), &clients)?;
         // Each port has a budget of its own, so that the public cannot displace the operator's connections.
-        let (proxies, budget) = (&config.trusted_proxies, memory.connection_budget());
+        let proxies = &config.trusted_proxies;
+        let budget = memory.connection_budget();
         let ports = public.into_iter().chain([Port { listener, encryption, routes }]);
         let serving =
             Vec::from_iter(ports.map(|port| connections::serve(port, proxies, budget, &clients)));

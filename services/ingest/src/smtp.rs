@@ -196,7 +196,8 @@ impl SmtpListener {
         let open_session = self.server.sessions.enter(&end);
         let by = self.settings.hostname.clone();
         let mut session = Session::new(Arc::clone(&self.server), client, by, open_session);
-        let (settings, tls) = (&self.settings, self.settings.tls.clone());
+        let settings = &self.settings;
+        let tls = self.settings.tls.clone();
         let ended = match tls.filter(|_| self.mode == ListenerTls::Implicit) {
             Some(tls) => {
                 serve_encrypted(stream, settings, tls, &mut session, end.requested()).await

@@ -102,7 +102,8 @@ pub fn entries(
 ) -> Result<impl Iterator<Item = Result<Entry, LedgerError>> + use<>, LedgerError> {
     let io = |path: &Path, source| LedgerError::Io { path: path.to_owned(), source };
     let file = File::open(path).map_err(|source| io(path, source))?;
-    let (mut reader, path) = (BufReader::new(file), path.to_owned());
+    let mut reader = BufReader::new(file);
+    let path = path.to_owned();
     let mut number = 0;
     Ok(std::iter::from_fn(move || {
         let mut text = String::new();

@@ -68,7 +68,8 @@ impl ReportSender {
         let Self { dns, port, tls, mut incoming } = self;
         let returned = futures_util::stream::poll_fn(|context| incoming.poll_recv(context));
         let sending = returned.for_each_concurrent(CONCURRENCY, |returned| {
-            let (dns, tls) = (&dns, &tls);
+            let dns = &dns;
+            let tls = &tls;
             async move {
                 sleep(INITIAL_DELAY).await;
                 for _ in 0..MAX_ATTEMPTS {

@@ -99,7 +99,8 @@ impl Source<'_> {
 
     /// Nobody watches this kind of backup, so its failure is stored, too.
     async fn to_shelf(&self, directory: &Path) -> anyhow::Result<()> {
-        let (queue, now) = (connect(self.config).await?, SystemClock.now());
+        let queue = connect(self.config).await?;
+        let now = SystemClock.now();
         let take = async |extent: Extent| {
             let shelf = Shelf::open(directory, self.config.backup.max_bytes, now)?;
             let dump = match extent {
@@ -130,7 +131,8 @@ impl Source<'_> {
         if !is_output && path.exists() {
             return Err(refused(format!("{} exists; name a new file", path.display())));
         }
-        let (queue, now) = (connect(self.config).await?, SystemClock.now());
+        let queue = connect(self.config).await?;
+        let now = SystemClock.now();
         let (dump, failure) = match self.dump().await {
             Ok(dump) => (dump, None),
             Err(error) => (None, Some(error)),

@@ -68,7 +68,8 @@ impl Finding {
     }
 
     fn new(about: &str, grade: Grade, found: impl ToString, remedy: &str) -> Self {
-        let (about, remedy) = (about.to_owned(), remedy.to_owned());
+        let about = about.to_owned();
+        let remedy = remedy.to_owned();
         Self { about, grade, found: found.to_string(), remedy, problem: None }
     }
 
@@ -158,7 +159,8 @@ fn table(findings: &[Finding]) -> Table {
     use Column::{Prose, Text};
     let mut table = Table::new([Text("STATUS"), Text("CHECK"), Prose("RESULT")]);
     for finding in findings {
-        let (about, found) = (Cell::new(&finding.about), Cell::new(&finding.found));
+        let about = Cell::new(&finding.about);
+        let found = Cell::new(&finding.found);
         table.row([Cell::state(word(finding.grade)), about, found]);
         table.note(Prose("to fix"), &finding.remedy);
     }

@@ -58,7 +58,8 @@ impl Row {
 
     /// The simulated provider, for a run of this `time`.
     pub(super) fn provider(self, name: &str, time: Duration) -> RawProvider {
-        let (limit, provider) = (RawHiddenLimit::default(), tests::provider(name));
+        let limit = RawHiddenLimit::default();
+        let provider = tests::provider(name);
         let changing = RawHiddenLimit {
             messages: 200,
             halved_every: Some(format!("{}ms", (time / 3).as_millis())),

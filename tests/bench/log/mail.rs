@@ -95,7 +95,8 @@ impl Mail {
     }
 
     fn accepted(&self, number: usize) -> anyhow::Result<Event> {
-        let (id, order) = (self.id(number), Self::order(number));
+        let id = self.id(number);
+        let order = Self::order(number);
         let recipient: Address = self.recipient(number).parse()?;
         let at = Some(api::timestamp_to_wire(self.accepted_at(number)));
         Ok(Event {

@@ -40,7 +40,8 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     let normal = run::through(&at_once, loader, &cell.pids(), &sink, &dir).await?;
     // They lie so far ahead that all are stored before the first is due.
     let lead = Duration::from_secs(5 + jobs as u64 / 1500);
-    let (ahead, spread) = (format!("{}s", lead.as_secs()), format!("{}s", SPREAD.as_secs()));
+    let ahead = format!("{}s", lead.as_secs());
+    let spread = format!("{}s", SPREAD.as_secs());
     let stored = Load { flags: &["--send-in", &ahead, "--send-over", &spread], ..at_once };
     let before = meter::cpu(&cell.pids())?;
     let began = Instant::now();

@@ -33,8 +33,10 @@ async fn through(bench: &Bench, program: &Path) -> anyhow::Result<Figures> {
     let receivers = Receivers::start(bench).await?;
     let mut cell = receivers.start_cell(program, Processes::Separate).await?;
     tokio::join!(receivers.by_grpc(WARM_UP / bench.part, &cell), sleep(START_UP)).0?;
-    let (redis, events) = (cell.redis_bytes().await?, cell.event_bytes().await?);
-    let (messages, api) = (MESSAGES / bench.part, Api::anonymous(&cell.url())?.with_key(KEY)?);
+    let redis = cell.redis_bytes().await?;
+    let events = cell.event_bytes().await?;
+    let messages = MESSAGES / bench.part;
+    let api = Api::anonymous(&cell.url())?.with_key(KEY)?;
     let until = receivers.sink.count()? + (messages as f64 * PROBED_PART) as usize;
     let (mut figures, mut waits) =
         tokio::try_join!(receivers.by_grpc(messages, &cell), probe(&api, &receivers, until))?;
@@ -57,7 +59,8 @@ async fn through(bench: &Bench, program: &Path) -> anyhow::Result<Figures> {
 /// Submits transactional messages to the campaign's domains, until the sink has counted to `until`. Returns the
 /// milliseconds from each call to the message's arrival.
 async fn probe(api: &Api, receivers: &Receivers, until: usize) -> anyhow::Result<Vec<f64>> {
-    let (domains, mut calls) = (real_mail::domains(), Vec::new());
+    let domains = real_mail::domains();
+    let mut calls = Vec::new();
     let content = cli::load::text(0, ByteSize(SIZE as u64));
     while receivers.sink.count()? < until {
         let to = format!("probe{}@{}", calls.len(), domains[calls.len() % domains.len()]);

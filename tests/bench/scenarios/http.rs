@@ -42,7 +42,8 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
             cpu_s_per_1000: median(runs.iter().map(|run| run.1).collect()),
             ..Row::new(format!("{protocol} calls, {name}"), "ingest alone", runs.len())
         };
-        let (grpc, mut http) = (row("gRPC", &figures[0].1), row("HTTP", &figures[1].1));
+        let grpc = row("gRPC", &figures[0].1);
+        let mut http = row("HTTP", &figures[1].1);
         http.compare_with(&grpc, TO_GRPC);
         table.add(grpc);
         table.add(http);
@@ -59,7 +60,8 @@ async fn measure(
     size: usize,
     count: usize,
 ) -> anyhow::Result<(f64, f64)> {
-    let (grpc, http) = (Api::anonymous(&cell.url())?.with_key(KEY)?, Http::new(&cell.url(), KEY)?);
+    let grpc = Api::anonymous(&cell.url())?.with_key(KEY)?;
+    let http = Http::new(&cell.url(), KEY)?;
     let line = "Thank you for your order. We will write again when it is on its way.\n";
     let text = line.repeat(size / line.len());
     let submit = async |number: usize| {
@@ -75,9 +77,11 @@ async fn measure(
     };
     // No worker runs, so ingest is the last process.
     let ingest = [*cell.pids().last().context("ingest runs")?];
-    let (before, began) = (meter::cpu(&ingest)?, Instant::now());
+    let before = meter::cpu(&ingest)?;
+    let began = Instant::now();
     let calls = stream::iter(0..count).map(&submit);
     calls.buffer_unordered(IN_FLIGHT).try_collect::<()>().await?;
-    let (used, count) = (meter::cpu(&ingest)? - before, count as f64);
+    let used = meter::cpu(&ingest)? - before;
+    let count = count as f64;
     Ok((count / began.elapsed().as_secs_f64(), used.as_secs_f64() * 1000.0 / count))
 }

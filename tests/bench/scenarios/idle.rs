@@ -72,7 +72,9 @@ async fn through(bench: &Bench, program: &Path) -> anyhow::Result<Run> {
     cell.warm_up(&sink, &dir, WARM_UP).await?;
     let api = Api::anonymous(&cell.url())?.with_key(KEY)?;
     let mut file = tempfile::tempfile_in(&dir).context("make a file")?;
-    let (mut accepted, mut arrived, mut synced) = (Vec::new(), Vec::new(), Vec::new());
+    let mut accepted = Vec::new();
+    let mut arrived = Vec::new();
+    let mut synced = Vec::new();
     for number in 0..MESSAGES / bench.part {
         let (answer, arrival) = one(&api, &sink, number).await?;
         accepted.push(answer.as_secs_f64() * 1000.0);

@@ -14,7 +14,8 @@ const MESSAGES: usize = 30_000;
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
     for (name, to) in [("one domain", ONE_DOMAIN), ("a domain each", MANY_DOMAINS)] {
-        let (mut on, mut off) = (Vec::new(), Vec::new());
+        let mut on = Vec::new();
+        let mut off = Vec::new();
         for pair in 0..bench.runs {
             // Alternate the order, so that a machine that slows down favours neither.
             for is_on in [pair % 2 == 0, pair % 2 == 1] {

@@ -16,7 +16,8 @@ const MESSAGES: usize = 9000;
 const POSTFIX_MESSAGES: usize = 2000;
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
-    let (mut postrider, mut postfix) = (BTreeMap::<_, Vec<Figures>>::new(), Vec::new());
+    let mut postrider = BTreeMap::<_, Vec<Figures>>::new();
+    let mut postfix = Vec::new();
     for _ in 0..bench.runs {
         if !bench.alone {
             postfix.push(through_postfix(bench).await?);
@@ -47,7 +48,8 @@ async fn through_postrider(
 ) -> anyhow::Result<Figures> {
     let receivers = Receivers::start(bench).await?;
     let mut cell = receivers.start_cell(program, processes).await?;
-    let (messages, system) = (MESSAGES / bench.part, cell.pids());
+    let messages = MESSAGES / bench.part;
+    let system = cell.pids();
     receivers.by_smtp(messages / 2, cell.smtp, &system).await?;
     let flushes = disk_flushes();
     let mut figures = receivers.by_smtp(messages, cell.smtp, &system).await?;

@@ -55,7 +55,8 @@ async fn through(bench: &Bench, workers: usize) -> anyhow::Result<Figures> {
     };
     let mut cell = Cell::start(&dir, layout).await?;
     for number in 1..=workers {
-        let (source, address) = (format!("s{number}"), format!("127.0.0.{}", number + 1));
+        let source = format!("s{number}");
+        let address = format!("127.0.0.{}", number + 1);
         let overrides = [
             ("POSTRIDER__DELIVERY__SOURCE", source.as_str()),
             ("POSTRIDER__DELIVERY__SOURCE_ADDRESS", address.as_str()),

@@ -32,7 +32,9 @@ enum Mail {
 }
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
-    let (mut signed, mut unsigned, mut rsa) = (Vec::new(), Vec::new(), Vec::new());
+    let mut signed = Vec::new();
+    let mut unsigned = Vec::new();
+    let mut rsa = Vec::new();
     for pair in 0..bench.runs {
         // Alternate the order, so that a machine that slows down favours neither.
         let mut order = [Mail::Unsigned, Mail::Signed];
@@ -97,7 +99,8 @@ async fn through(bench: &Bench, mail: Mail) -> anyhow::Result<Figures> {
 fn rsa_operation() -> anyhow::Result<f64> {
     let key = KeyPair::generate(KeySize::Rsa2048).context("make an RSA key")?;
     let sign = || {
-        let (random, mut signature) = (SystemRandom::new(), [0; 256]);
+        let random = SystemRandom::new();
+        let mut signature = [0; 256];
         black_box(key.sign(&RSA_PKCS1_SHA256, &random, &[7; 32], &mut signature)).is_ok()
     };
     let cores = thread::available_parallelism().map_or(1, NonZero::get);

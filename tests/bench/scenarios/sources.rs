@@ -52,7 +52,8 @@ async fn through(bench: &Bench, way: Way) -> anyhow::Result<Figures> {
     let dir = bench.fresh()?;
     let sink = Sink::start(&dir).await?;
     let admin_key = Some(access::secret::key_sha256(ADMIN_KEY));
-    let (proxy, password) = (free_port()?, dir.join("proxy.password"));
+    let proxy = free_port()?;
+    let password = dir.join("proxy.password");
     std::fs::write(&password, ADMIN_KEY)?;
     let layout = Layout {
         nodes: 1,

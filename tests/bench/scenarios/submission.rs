@@ -22,7 +22,8 @@ struct Messages {
 }
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
-    let (mut postrider, mut postfix) = (Vec::new(), Vec::new());
+    let mut postrider = Vec::new();
+    let mut postfix = Vec::new();
     for _ in 0..bench.runs {
         if !bench.alone {
             postfix.push(through_postfix(bench).await?);

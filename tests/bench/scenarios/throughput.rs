@@ -35,7 +35,8 @@ pub(crate) async fn run(bench: &Bench, nodes: usize, table: &mut Table) -> anyho
     }
     let disk = Disk::fast_in(&bench.dir, DISK, Order::Kept);
     let disk = disk.context("make a disk that keeps the order, which takes root")?;
-    let (own, beneath) = (usual_sync_ms(&disk.store())?, usual_sync_ms(&bench.dir)?);
+    let own = usual_sync_ms(&disk.store())?;
+    let beneath = usual_sync_ms(&bench.dir)?;
     eprintln!("a sync takes {own:.2} ms on the disk of the cluster, {beneath:.2} ms beneath it");
     ensure!(
         own >= beneath * MIN_SYNC_RATIO,
@@ -53,7 +54,9 @@ fn usual_sync_ms(dir: &Path) -> anyhow::Result<f64> {
 }
 
 async fn compare(bench: &Bench, nodes: usize, table: &mut Table) -> anyhow::Result<()> {
-    let (mut postfix, mut postrider, mut unkeyed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut postfix = Vec::new();
+    let mut postrider = Vec::new();
+    let mut unkeyed = Vec::new();
     for _ in 0..bench.runs {
         if !bench.alone {
             postfix.push(through_postfix(bench).await?);
@@ -112,7 +115,8 @@ async fn through_postfix(bench: &Bench) -> anyhow::Result<Figures> {
     let warm_up = load(WARM_UP * 600);
     let loader = run::smtp_source(postfix.port, SESSIONS, &warm_up, &dir)?;
     run::through(&warm_up, loader, &postfix.pids(), &sink, &dir).await?;
-    let (load, probes) = (load(8_000 / bench.part), PROBES / bench.part);
+    let load = load(8_000 / bench.part);
+    let probes = PROBES / bench.part;
     let loader = Load { messages: load.messages - probes, ..load.clone() };
     let loader = run::smtp_source(postfix.port, SESSIONS - 1, &loader, &dir)?;
     let pids = postfix.pids();

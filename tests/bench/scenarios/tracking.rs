@@ -57,7 +57,8 @@ async fn through(bench: &Bench, switch: &str) -> anyhow::Result<Figures> {
     cell.add_domain("load.example").await?;
     cell.client(&["tracking", "set", "--opens", switch, "--clicks", switch]).await?;
     cell.warm_up(&sink, &dir, WARM_UP / bench.part).await?;
-    let (file, content) = (dir.join("newsletter.eml"), newsletter());
+    let file = dir.join("newsletter.eml");
+    let content = newsletter();
     std::fs::write(&file, &content).context("write the newsletter")?;
     let load =
         Load { messages: MESSAGES / bench.part, size: content.len(), to: ONE_PROVIDER, flags: &[] };

@@ -71,7 +71,8 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
 
 async fn through(bench: &Bench, mode: Mode) -> anyhow::Result<Run> {
     let dir = bench.fresh()?;
-    let (sink, receiver) = (Sink::start(&dir).await?, Receiver::start().await?);
+    let sink = Sink::start(&dir).await?;
+    let receiver = Receiver::start().await?;
     let layout = Layout {
         nodes: 1,
         providers: providers(1),
@@ -119,7 +120,8 @@ async fn add_webhook(cell: &Cell, receiver: &Receiver) -> anyhow::Result<()> {
 }
 
 async fn one_by_one(cell: &Cell, receiver: &Receiver) -> anyhow::Result<Vec<Hook>> {
-    let (api, mut hooks) = (Api::anonymous(&cell.url())?.with_key(KEY)?, Vec::new());
+    let api = Api::anonymous(&cell.url())?.with_key(KEY)?;
+    let mut hooks = Vec::new();
     for _ in 0..IDLE_MESSAGES {
         api.submit(letter("ann@p0.bench.example")).await?;
         hooks.extend(receiver.receive("all", EVENTS_PER_MESSAGE).await?);

@@ -39,7 +39,8 @@ async fn start(setup: Setup, file: &str, workers: &[&str]) -> anyhow::Result<Clu
     })
     .await?;
     let mut cluster = setup.start_with(0).await?;
-    let (admin, path) = (cluster.verbs_with(ADMIN_KEY)?, cluster.file("sources.toml"));
+    let admin = cluster.verbs_with(ADMIN_KEY)?;
+    let path = cluster.file("sources.toml");
     let sources = format!(
         r#"sources = [{{ name = "cold", address = "{COLD}" }}, {{ name = "warm", address = "{WARM}" }}]"#
     );
@@ -66,7 +67,8 @@ async fn submit(
 
 /// The messages that `providers` have accepted from `address`.
 fn accepted(cluster: &Cluster, address: &str, providers: &[&str]) -> anyhow::Result<usize> {
-    let (address, ledger): (IpAddr, _) = (address.parse()?, cluster.ledger()?);
+    let address: IpAddr = address.parse()?;
+    let ledger = cluster.ledger()?;
     let entries = ledger.iter().filter(|entry| entry.client == address);
     let entries = entries.filter(|entry| providers.contains(&entry.provider.as_str()));
     Ok(entries.filter(|entry| entry.outcome == Outcome::Accepted).count())

@@ -30,7 +30,8 @@ struct World {
 impl World {
     async fn start(more_config: &str) -> anyhow::Result<Self> {
         tests::install().await?;
-        let (dir, server) = (tempfile::tempdir()?, TcpListener::bind("127.0.2.1:0").await?);
+        let dir = tempfile::tempdir()?;
+        let server = TcpListener::bind("127.0.2.1:0").await?;
         let passwords = format!("the-former-password\n{PASSWORD}\n");
         std::fs::write(dir.path().join("password"), passwords)?;
         let config = format!(
@@ -127,7 +128,8 @@ async fn a_connection_leaves_from_the_dialled_or_the_named_address() -> anyhow::
         assert_eq!(answer(world.accept().await?, curl).await?, address);
     }
     // The SOCKS5 library logs a password as a list of bytes.
-    let (log, bytes) = (world.log()?, format!("{:?}", PASSWORD.as_bytes()));
+    let log = world.log()?;
+    let bytes = format!("{:?}", PASSWORD.as_bytes());
     assert!(!log.contains(PASSWORD) && !log.contains(&bytes), "{log}");
     Ok(())
 }

@@ -13,7 +13,8 @@ const LOCAL: &str = "127.0.8.2";
 async fn workers_send_through_the_proxy() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).administered().saying_anything();
     let mut cluster = setup.start_with(0).await?;
-    let (listen, password) = (free_port()?, cluster.file("password"));
+    let listen = free_port()?;
+    let password = cluster.file("password");
     std::fs::write(&password, "the-password-of-the-proxy\n")?;
     let mx_port = cluster.stack()?.mx_port();
     cluster.reconfigure(|config| {

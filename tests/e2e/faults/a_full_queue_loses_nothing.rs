@@ -59,7 +59,8 @@ async fn mail_is_refused_only_when_the_storage_is_full() -> anyhow::Result<()> {
             config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 2)];
         });
     let mut cluster = setup.start_with(0).await?;
-    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
     let refused = loop {
         let to = format!("reader{}@gmail.example", books.accepted_count());
         match api
@@ -92,7 +93,8 @@ async fn mail_is_refused_only_when_the_storage_is_full() -> anyhow::Result<()> {
 async fn a_full_store_loses_nothing() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).with_cluster_lanes().storing_at_most(ByteSize(STORE));
     let mut cluster = unhurried(setup).start_with(1).await?;
-    let (api, count) = (cluster.api(0)?, messages(MESSAGES));
+    let api = cluster.api(0)?;
+    let count = messages(MESSAGES);
     let mut books = Books::default();
     submit_up_to(&api, &mut books, count / 2).await?;
     broker::fill(cluster.nats_url()?).await?;
@@ -134,7 +136,8 @@ async fn a_full_store_leaves_schedules_in_doubt() -> anyhow::Result<()> {
         ..Service::new("ingest", "ingest")
     })?;
     cluster.logged("ingest", "ingest listening").await?;
-    let (api, url) = (cluster.api(0)?, cluster.nats_url()?);
+    let api = cluster.api(0)?;
+    let url = cluster.nats_url()?;
     let later = SystemClock.now().checked_add(LATER)?;
     let letter_for_later = || SubmitRequest {
         send_at: Some(api::timestamp_to_wire(later)),
@@ -166,8 +169,10 @@ async fn due_mail_waits_for_a_full_store() -> anyhow::Result<()> {
         .storing_at_most(ByteSize(STORE / 2))
         .saying_anything();
     let cluster = setup.start_with(1).await?;
-    let (api, url) = (cluster.api(0)?, cluster.nats_url()?);
-    let (began, due) = (Instant::now(), SystemClock.now().checked_add(SCHEDULE_DELAY)?);
+    let api = cluster.api(0)?;
+    let url = cluster.nats_url()?;
+    let began = Instant::now();
+    let due = SystemClock.now().checked_add(SCHEDULE_DELAY)?;
     let planned = |number| SubmitRequest {
         send_at: Some(api::timestamp_to_wire(due)),
         ..tests::letter(&format!("customer{number}@gmail.example"))
@@ -192,7 +197,8 @@ async fn a_full_disk_loses_nothing() -> anyhow::Result<()> {
     let disk = Disk::new(DISK, Order::Any)?;
     let setup = Setup::new(PROGRAM).with_cluster_lanes().storing_in(vec![disk.store()]);
     let mut cluster = unhurried(setup).start_with(1).await?;
-    let (api, count) = (cluster.api(0)?, messages(MESSAGES));
+    let api = cluster.api(0)?;
+    let count = messages(MESSAGES);
     let mut books = Books::default();
     submit_up_to(&api, &mut books, count / 2).await?;
     disk.fill()?;
@@ -243,11 +249,13 @@ fn unhurried(setup: Setup) -> Setup {
 async fn all_active_jobs_arrive(cluster: &Cluster, books: &Books) -> anyhow::Result<()> {
     let taken = (0..books.accepted_count()).filter(|number| !is_greylisted(*number)).count();
     let before = arrived(cluster)?;
-    let (mut known, mut since) = (before, Instant::now());
+    let mut known = before;
+    let mut since = Instant::now();
     eventually("mail arrives though the queue is full", PATIENCE * 3, async || {
         let arrived = arrived(cluster)?;
         if arrived != known {
-            (known, since) = (arrived, Instant::now());
+            known = arrived;
+            since = Instant::now();
         }
         let is_over = arrived > before && since.elapsed() > QUIET;
         Ok((arrived >= taken || is_over).then_some(()))

@@ -20,7 +20,8 @@ async fn streamed_messages_are_accepted_once() -> anyhow::Result<()> {
 
 async fn kill_under(clients: Clients) -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(1).await?;
-    let (count, kills) = (messages(MESSAGES), sized(2, 3));
+    let count = messages(MESSAGES);
+    let kills = sized(2, 3);
     let survived = survive(&mut cluster, clients, count, kills, async |cluster, _| {
         cluster.kill("ingest").await?;
         cluster.stack()?.start_ingest().await

@@ -29,7 +29,8 @@ async fn a_killed_node_loses_nothing() -> anyhow::Result<()> {
         );
     let mut cluster = setup.start_with(WORKERS).await?;
     // The last kill hits all servers, and the others hit a leader.
-    let (count, kills) = (messages(MESSAGES), sized(2, 4));
+    let count = messages(MESSAGES);
+    let kills = sized(2, 4);
     let survived = survive(&mut cluster, Clients::Call, count, kills, async |cluster, number| {
         match kills - number {
             1 => kill_all(cluster).await,

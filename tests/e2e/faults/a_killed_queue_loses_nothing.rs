@@ -37,7 +37,8 @@ async fn a_killed_queue_loses_nothing() -> anyhow::Result<()> {
         setup = setup.allowing(message);
     }
     let mut cluster = setup.start_with(WORKERS).await?;
-    let (count, kills) = (messages(MESSAGES), sized(2, 3));
+    let count = messages(MESSAGES);
+    let kills = sized(2, 3);
     let survived = survive(&mut cluster, Clients::Call, count, kills, async |cluster, _| {
         cluster.stack()?.nats_mut()[0].kill_and_restart().await
     })

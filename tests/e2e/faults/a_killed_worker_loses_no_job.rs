@@ -28,7 +28,8 @@ const WITHOUT_REDIS: &str = "redis does not answer, going on without histories";
 
 #[tokio::test]
 async fn a_killed_worker_loses_no_job() -> anyhow::Result<()> {
-    let (count, kills) = (messages(MESSAGES), sized(2, 3));
+    let count = messages(MESSAGES);
+    let kills = sized(2, 3);
     let moments = moments(kills, count);
     let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.ack_wait = ACK_WAIT.into();
@@ -40,7 +41,9 @@ async fn a_killed_worker_loses_no_job() -> anyhow::Result<()> {
     cluster.administer("guard set --action off").await?;
     let api = cluster.api(0)?;
     let mut events = api.events().await?;
-    let (mut books, mut accepted, mut killed) = (Books::default(), Vec::new(), Vec::new());
+    let mut books = Books::default();
+    let mut accepted = Vec::new();
+    let mut killed = Vec::new();
     let letters = (0..count).map(|number| letter(&recipient(number)));
     let submit = submit_all(&api, letters, |answer| accepted.push(answer));
     let follow = async {

@@ -61,7 +61,8 @@ async fn the_directory_follows_a_recreated_bucket() -> anyhow::Result<()> {
     let mut cluster = setup.start_with(0).await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
     let tasks = Tasks::new(Shutdown::default());
-    let (reader, writer) = (records_in(&queue, &tasks).follow().await, queue.bucket(Count::BUCKET));
+    let reader = records_in(&queue, &tasks).follow().await;
+    let writer = queue.bucket(Count::BUCKET);
     store_again(&mut cluster, &reader, &writer).await?;
     tasks.shutdown().request();
     cluster.finish().await

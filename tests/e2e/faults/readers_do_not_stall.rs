@@ -26,7 +26,8 @@ const BEGINNING: Since = Since::Time(Timestamp::UNIX_EPOCH);
 #[tokio::test(flavor = "multi_thread", worker_threads = 16)]
 async fn busy_readers_do_not_stall() -> anyhow::Result<()> {
     let (cluster, _, reader) = with_batches().await?;
-    let (mut load, mut readers) = (JoinSet::new(), JoinSet::new());
+    let mut load = JoinSet::new();
+    let mut readers = JoinSet::new();
     for _ in 0..BUSY_TASKS {
         load.spawn(stream::repeat(()).for_each(|()| yield_now()));
     }

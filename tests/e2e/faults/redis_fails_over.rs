@@ -61,8 +61,8 @@ async fn redis_fails_over() -> anyhow::Result<()> {
 }
 
 async fn is_refused(cluster: &mut Cluster, server: &Server, why: &str) -> anyhow::Result<()> {
-    let (name, url) =
-        (format!("ingest-{}", server.port), format!("redis://127.0.0.1:{}", server.port));
+    let name = format!("ingest-{}", server.port);
+    let url = format!("redis://127.0.0.1:{}", server.port);
     let environment = [("POSTRIDER__REDIS__URL", url.as_str())];
     cluster
         .start_service(&Service { environment: &environment, ..Service::new(&name, "ingest") })?;
@@ -111,7 +111,8 @@ impl Server {
         let commands = format!("AUTH secret\r\n{commands}\r\n");
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).await?;
         stream.write_all(commands.as_bytes()).await?;
-        let (mut answers, mut last) = (BufReader::new(stream).lines(), None);
+        let mut answers = BufReader::new(stream).lines();
+        let mut last = None;
         for _ in commands.lines() {
             last = answers.next_line().await?;
         }

@@ -47,9 +47,11 @@ fn setup() -> Setup {
 
 /// 50 KB of HTML that packs to about half, as a newsletter with tracked links does.
 fn newsletter(seed: usize) -> String {
-    let (mut random, mut html) = (StdRng::seed_from_u64(seed as u64), String::new());
+    let mut random = StdRng::seed_from_u64(seed as u64);
+    let mut html = String::new();
     while html.len() < 50_000 {
-        let (link, text): (u128, u128) = (random.random(), random.random());
+        let link: u128 = random.random();
+        let text: u128 = random.random();
         html += &format!(
             "<tr><td style=\"padding:8px\"><a href=\"https://shop.example/{link:x}\">{text:x}</a></td></tr>\n"
         );

@@ -83,7 +83,9 @@ async fn a_bad_list_is_paused_without_feedback() -> anyhow::Result<()> {
 }
 
 async fn policies_are_set(cluster: &Cluster) -> anyhow::Result<()> {
-    let (file, portion, wait) = (cluster.file("guard.toml"), portion(), sized("10m", "60s"));
+    let file = cluster.file("guard.toml");
+    let portion = portion();
+    let wait = sized("10m", "60s");
     let policies = format!(
         "[[guard]]\nfirst_portion = {portion}\nfirst_portion_wait = '{wait}'\n\
          [[guard]]\ntenant = 'globex'\nfirst_portion_wait = '5s'\n"
@@ -134,7 +136,8 @@ async fn a_campaign_stops_after_its_first_portion(cluster: &Cluster) -> anyhow::
 }
 
 async fn other_mail_goes_on(cluster: &Cluster) -> anyhow::Result<()> {
-    let (acme, globex) = (cluster.api(ACME)?, cluster.api(GLOBEX)?);
+    let acme = cluster.api(ACME)?;
+    let globex = cluster.api(GLOBEX)?;
     let good = |name: &'static str| {
         (0..portion() + 20).map(move |number| format!("ann+{name}-{number}@gmail.example"))
     };
@@ -145,7 +148,8 @@ async fn other_mail_goes_on(cluster: &Cluster) -> anyhow::Result<()> {
     acme.has_event(&receipt, EventKind::Complained).await?;
 
     // With overflow lanes, the messages that wait need not be the last ones.
-    let (summer, mut ids) = (good("summer").map(|to| campaign(ACME, "summer", &to)), Vec::new());
+    let summer = good("summer").map(|to| campaign(ACME, "summer", &to));
+    let mut ids = Vec::new();
     submit_all(&acme, summer, |accepted| ids.push(accepted.message_id)).await?;
     waits_for(&acme, &ids, "the first portion of its campaign").await?;
     eventually("a good campaign is sent after its wait", PATIENCE, async || {
@@ -207,7 +211,8 @@ async fn resumed_mail_is_counted_anew(cluster: &Cluster) -> anyhow::Result<()> {
 async fn the_figures_are_those_of_the_ledger(cluster: &Cluster) -> anyhow::Result<()> {
     let admin = cluster.admin()?;
     let found = eventually("all mail is counted once", PATIENCE, async || {
-        let (found, ledger) = (reputation(&admin).await?, cluster.ledger()?);
+        let found = reputation(&admin).await?;
+        let ledger = cluster.ledger()?;
         let truth = |sender: &str| {
             let own = ledger.iter().filter(|entry| entry.sender.ends_with(sender));
             let dead = own.clone().filter(|entry| entry.code == Some(550));

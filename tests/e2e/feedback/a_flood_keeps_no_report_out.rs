@@ -32,7 +32,8 @@ async fn a_flood_keeps_no_report_out() -> anyhow::Result<()> {
     let mut cluster = setup.start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
-    let (api, port) = (cluster.api(0)?, cluster.stack()?.feedback_address()?);
+    let api = cluster.api(0)?;
+    let port = cluster.stack()?.feedback_address()?;
     let ann = return_path(&cluster, &api, "ann@gmail.example").await?;
     let bob = return_path(&cluster, &api, "bob@gmail.example").await?;
 

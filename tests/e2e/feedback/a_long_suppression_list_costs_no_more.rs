@@ -39,12 +39,14 @@ async fn a_long_suppression_list_costs_no_more() -> anyhow::Result<()> {
     let idle_mib = ingest_mib(&cluster)?;
 
     each_address_is_stored_once(&mut cluster).await?;
-    let (verbs, began) = (cluster.verbs()?, Instant::now());
+    let verbs = cluster.verbs()?;
+    let began = Instant::now();
     for first in (CONTESTED..count).step_by(FILE) {
         import(&verbs, &write(&cluster, first..count.min(first + FILE))?).await?;
     }
     let stored = broker::streams(cluster.nats_url()?).await?["SUPPRESSIONS"].state.clone();
-    let (shards, megabytes) = (stored.messages, stored.bytes / 1_000_000);
+    let shards = stored.messages;
+    let megabytes = stored.bytes / 1_000_000;
     println!("{count} imported in {:.0?}: {shards} shards, {megabytes} MB", began.elapsed());
 
     let long = [bounce_cost(&cluster, "second").await?, list_cost(&cluster).await?];
@@ -59,7 +61,8 @@ async fn a_long_suppression_list_costs_no_more() -> anyhow::Result<()> {
     cluster.take("ingest")?.stop(PATIENCE).await?;
     let began = Instant::now();
     cluster.stack()?.start_ingest().await?;
-    let (ready, mib) = (began.elapsed(), ingest_mib(&cluster)?);
+    let ready = began.elapsed();
+    let mib = ingest_mib(&cluster)?;
     println!(
         "ingest is ready after {ready:.1?}, with {mib:.0} MiB; without the list {idle_mib:.0} MiB"
     );
@@ -74,7 +77,8 @@ async fn a_long_suppression_list_costs_no_more() -> anyhow::Result<()> {
 }
 
 async fn each_address_is_stored_once(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let (file, first) = (write(cluster, 0..CONTESTED)?, cluster.verbs()?);
+    let file = write(cluster, 0..CONTESTED)?;
+    let first = cluster.verbs()?;
     let second = cluster.verbs_of_another_ingest().await?;
     tokio::try_join!(import(&first, &file), import(&second, &file))?;
     for verbs in [first, second] {
@@ -88,7 +92,9 @@ async fn each_address_is_stored_once(cluster: &mut Cluster) -> anyhow::Result<()
 
 /// Sends to dead addresses, and waits until the list has them all.
 async fn bounce_cost(cluster: &Cluster, round: &str) -> anyhow::Result<Cost> {
-    let (count, api, before) = (sized(200, 5000), cluster.api(0)?, spent(cluster).await?);
+    let count = sized(200, 5000);
+    let api = cluster.api(0)?;
+    let before = spent(cluster).await?;
     let dead: Vec<String> =
         (0..count).map(|n| format!("bounce+{round}{n}@gmail.example")).collect();
     for part in dead.chunks(100) {
@@ -113,7 +119,8 @@ async fn bounce_cost(cluster: &Cluster, round: &str) -> anyhow::Result<Cost> {
 }
 
 async fn list_cost(cluster: &Cluster) -> anyhow::Result<Cost> {
-    let (small, before) = (Http::new(&cluster.url()?, cluster.key(1)?)?, spent(cluster).await?);
+    let small = Http::new(&cluster.url()?, cluster.key(1)?)?;
+    let before = spent(cluster).await?;
     let reads = sized(READS, 20 * READS);
     for _ in 0..reads {
         let page = small.call("GET /v1/suppressions", &Value::Null).await?;

@@ -21,7 +21,8 @@ const ANGRY: &str = "complaint@gmail.example";
 
 #[tokio::test]
 async fn a_reader_unsubscribes_with_one_click() -> anyhow::Result<()> {
-    let (page, inbox) = (free_port()?, tempfile::tempdir()?);
+    let page = free_port()?;
+    let inbox = tempfile::tempdir()?;
     let setup = Setup::new(PROGRAM).configured(|config| {
         config.feedback.unsubscribe_url = "https://mail.acme.example/unsubscribe".into();
         config.feedback.unsubscribe_listen = page.to_string();
@@ -36,7 +37,8 @@ async fn a_reader_unsubscribes_with_one_click() -> anyhow::Result<()> {
         campaign: list.split(' ').next().unwrap_or_default().into(),
         ..bulk(READER)
     };
-    let (news, offers) = (of_list("news"), of_list("offers & more"));
+    let news = of_list("news");
+    let offers = of_list("offers & more");
     assert_eq!(api.submit(news.clone()).await?.warnings, [""; 0]);
     let link = offered(inbox.path(), "news").await?;
 
@@ -88,9 +90,11 @@ async fn a_reader_unsubscribes_with_one_click() -> anyhow::Result<()> {
 async fn bulk_mail_without_a_link_gets_a_warning_and_is_a_problem() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).start_with(1).await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
-    let (api, mut with_own_link) = (cluster.api(0)?, bulk(READER));
+    let api = cluster.api(0)?;
+    let mut with_own_link = bulk(READER);
     if let Some(Content::Parts(parts)) = &mut with_own_link.content {
-        let (name, value) = ("List-Unsubscribe".into(), "<https://acme.example/bye>".into());
+        let name = "List-Unsubscribe".into();
+        let value = "<https://acme.example/bye>".into();
         parts.headers.push(HeaderField { name, value });
     }
     for request in [letter(READER), with_own_link] {
@@ -100,7 +104,8 @@ async fn bulk_mail_without_a_link_gets_a_warning_and_is_a_problem() -> anyhow::R
     assert!(warnings.concat().contains("feedback.unsubscribe_url"), "{warnings:?}");
 
     // Unlike the list, doctor shows a cause at once.
-    let (config, verbs) = (cluster.stack()?.config_file().display().to_string(), cluster.verbs()?);
+    let config = cluster.stack()?.config_file().display().to_string();
+    let verbs = cluster.verbs()?;
     let doctor = ["doctor", "--config", &config, "--to", "gmail.example"];
     eventually("it is a problem", PATIENCE, async || {
         Ok(verbs.run(&doctor).await?.out.contains("unsubscribe_link_missing").then_some(()))

@@ -20,7 +20,8 @@ async fn a_suppressed_address_gets_no_mail() -> anyhow::Result<()> {
         .allowing("redis does not answer, going on without histories")
         .allowing("redis does not answer, each worker keeps to its share of the limits");
     let mut cluster = setup.start_with(1).await?;
-    let (acme, globex) = (cluster.verbs_of(0)?, cluster.verbs_of(1)?);
+    let acme = cluster.verbs_of(0)?;
+    let globex = cluster.verbs_of(1)?;
     let other = second_ingest(&mut cluster).await?;
 
     // The second message to a dead address is refused, and holds up no other recipient.

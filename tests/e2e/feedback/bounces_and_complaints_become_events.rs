@@ -172,7 +172,8 @@ impl Server {
             forged.replace_range(at..=at, &char::from(to).to_string());
             write!(commands, "RCPT TO:<{forged}@bounces.acme.example>\r\n")?;
         }
-        let (mut refused, mut sent) = (0, 0);
+        let mut refused = 0;
+        let mut sent = 0;
         for command in commands.lines() {
             self.0.write_all(format!("{command}\r\n").as_bytes()).await?;
             sent += 1;

@@ -34,8 +34,8 @@ async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
     cluster.stack()?.start_feedback().await?;
     let port = cluster.stack()?.feedback_address()?;
     let shown = cluster.verbs()?.run(&["domain", "show", "acme.example"]).await?.out;
-    let (address, selector) =
-        (word(&shown, "rua=mailto:", "")?, word(&shown, "", "._domainkey.acme.example")?);
+    let address = word(&shown, "rua=mailto:", "")?;
+    let selector = word(&shown, "", "._domainkey.acme.example")?;
     assert!(
         address.ends_with("@bounces.acme.example")
             && rival.out.contains("rua=")
@@ -160,7 +160,8 @@ async fn a_stranger_takes_bounded_room(
     let url = cluster.nats_url()?;
     assert_eq!(broker::messages(url, &["DMARC"]).await?, 1);
     let nats = async_nats::jetstream::new(async_nats::connect(url).await?);
-    let (dmarc, bounces) = (nats.get_stream("DMARC").await?, nats.get_stream("REPORTS").await?);
+    let dmarc = nats.get_stream("DMARC").await?;
+    let bounces = nats.get_stream("REPORTS").await?;
     assert!(dmarc.cached_info().state.bytes < 4 << 10, "{:?}", dmarc.cached_info().state);
     assert_eq!(
         bounces.cached_info().state.last_sequence,
@@ -175,7 +176,8 @@ async fn a_stranger_takes_bounded_room(
 
 /// A policy without our address is valid, and `verify` says how to add it.
 async fn an_existing_policy_is_kept(cluster: &mut Cluster, address: &str) -> anyhow::Result<()> {
-    let (zone, verify) = (cluster.stack()?.zone_file(), ["domain", "verify", "acme.example"]);
+    let zone = cluster.stack()?.zone_file();
+    let verify = ["domain", "verify", "acme.example"];
     assert!(!cluster.verbs()?.run(&verify).await?.out.contains("rua"));
     std::fs::write(&zone, std::fs::read_to_string(&zone)?.replace(address, "it@acme.example"))?;
     let verified = cluster.verbs()?.run(&verify).await?;
@@ -189,12 +191,14 @@ async fn an_existing_policy_is_kept(cluster: &mut Cluster, address: &str) -> any
 
 /// Publishes a DKIM key of `name`.
 fn signer(cluster: &mut Cluster, name: &str) -> anyhow::Result<Signer> {
-    let (sealer, now) = (Sealer::new(&STANDARD.encode([7; 32]))?, Timestamp::UNIX_EPOCH);
+    let sealer = Sealer::new(&STANDARD.encode([7; 32]))?;
+    let now = Timestamp::UNIX_EPOCH;
     let key = NewKey::generate(DkimAlgorithm::Ed25519).context("no key")?;
     let mut domain = SendingDomain::new("reporter".parse()?, name.parse()?, now);
     domain.keys = vec![key.seal(&domain, &sealer, KeyStage::Active, now)?];
     let zone = std::fs::File::options().append(true).open(cluster.stack()?.zone_file());
-    let (selector, record) = (key.selector(), key.record());
+    let selector = key.selector();
+    let record = key.record();
     zone?
         .write_all(format!("{selector}._domainkey.{name}. 300 IN TXT \"{record}\"\n").as_bytes())?;
     Ok(Signer::open(&domain, Some(&sealer))?)

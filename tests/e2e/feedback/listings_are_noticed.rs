@@ -101,7 +101,8 @@ async fn listings_are_noticed() -> anyhow::Result<()> {
 
     each_change_is_one_event(&cluster).await?;
     for name in FEEDBACKS {
-        let (log, (_, metrics)) = (cluster.log(name)?, cluster.ask_health(name, "/metrics").await?);
+        let log = cluster.log(name)?;
+        let (_, metrics) = cluster.ask_health(name, "/metrics").await?;
         assert!(!format!("{log}{metrics}").to_lowercase().contains(KEY), "{log}{metrics}");
     }
     cluster.finish().await

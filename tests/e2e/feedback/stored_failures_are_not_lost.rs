@@ -25,7 +25,8 @@ async fn stored_failures_are_not_lost() -> anyhow::Result<()> {
     queue.set_up().await?;
 
     // The stream holds 8 KiB. Further failures displace none.
-    let (failures, messages) = (queue.failures(), [(); 10].map(|()| MessageId::fresh()));
+    let failures = queue.failures();
+    let messages = [(); 10].map(|()| MessageId::fresh());
     for message in messages {
         let failure = Bytes::from(vec![0; 1 << 10]);
         failures.store(message, &message.to_string(), failure).await?;
@@ -44,7 +45,9 @@ async fn stored_failures_are_not_lost() -> anyhow::Result<()> {
         let message = tokio::time::timeout(PATIENCE, pulled.try_next()).await??;
         message.context("the consumer has ended")
     };
-    let (first, _, third) = (next().await?, next().await?, next().await?);
+    let first = next().await?;
+    let _second = next().await?;
+    let third = next().await?;
     failures.remove(2).await?;
     failures.remove(2).await?;
     third.double_ack().await.map_err(anyhow::Error::from_boxed)?;

@@ -40,7 +40,8 @@ async fn other_vendors_apis_are_views_of_ours() -> anyhow::Result<()> {
     ses_sends_once(&acme).await?;
     drop(strangers);
 
-    let (mut events, mut ids) = (Vec::new(), BTreeSet::new());
+    let mut events = Vec::new();
+    let mut ids = BTreeSet::new();
     let mut watched = cluster.api(0)?.events().await?;
     while events.len() < 2 * 6 {
         let event = tokio::time::timeout(PATIENCE, watched.try_next()).await??;
@@ -70,7 +71,8 @@ async fn other_vendors_apis_are_views_of_ours() -> anyhow::Result<()> {
 
 /// Begins more large bodies than all memory for arriving mail could hold, with only the id of the credentials.
 async fn stall_signed_bodies(acme: &Vendor) -> anyhow::Result<Vec<TcpStream>> {
-    let (time, mut strangers) = (now(), Vec::new());
+    let time = now();
+    let mut strangers = Vec::new();
     for _ in 0..8 {
         let mut stranger = TcpStream::connect(&acme.host).await?;
         let head = format!(
@@ -162,7 +164,8 @@ struct Vendor {
 
 impl Vendor {
     async fn new(cluster: &Cluster, tenant: usize) -> anyhow::Result<Self> {
-        let (url, key) = (cluster.url()?, cluster.key(tenant)?.to_owned());
+        let url = cluster.url()?;
+        let key = cluster.key(tenant)?.to_owned();
         let http = Http::new(&url, &key)?;
         let pair = http.call("POST /v1/identity/aws-credentials", &Value::Null).await?;
         Ok(Self {
@@ -182,7 +185,9 @@ impl Vendor {
 
     fn signed(&self, method: &str, path: &str, body: &str) -> anyhow::Result<RequestBuilder> {
         let hash = |text: &str| hex(digest(&SHA256, text.as_bytes()).as_ref());
-        let (time, host, encoded) = (now(), &self.host, path.replace('@', "%40"));
+        let time = now();
+        let host = &self.host;
+        let encoded = path.replace('@', "%40");
         let request = hash(&format!("{method}\n{encoded}\n\nhost:{host}\n\nhost\n{}", hash(body)));
         let signed =
             format!("AWS4-HMAC-SHA256\n{time}\n{}/r/ses/aws4_request\n{request}", &time[..8]);

@@ -16,7 +16,8 @@ const RAW: &[u8] =
 async fn the_api_takes_what_mail_can_be() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).administered().start_with(1).await?;
     let key = cluster.administer("key create news --tenant acme --default-class bulk").await?;
-    let (api, news) = (cluster.api(0)?, Http::new(&cluster.url()?, key.trim())?);
+    let api = cluster.api(0)?;
+    let news = Http::new(&cluster.url()?, key.trim())?;
     let mut message = json!({
         "from": "news@acme.example", "to": "dry@gmail.example", "idempotency_key": "1", "dry_run": true,
         "headers": { "Message-ID": "2@acme.example" }, "tags": ["weekly"],
@@ -26,19 +27,22 @@ async fn the_api_takes_what_mail_can_be() -> anyhow::Result<()> {
     });
     assert_eq!(dry.await?["header_message_id"], "<2@acme.example>");
     // Another message under the same key would be refused, if the dry run had used it.
-    (message["to"], message["dry_run"]) = (json!("eve@gmail.example"), json!(false));
+    message["to"] = json!("eve@gmail.example");
+    message["dry_run"] = json!(false);
     news.call("POST /v1/messages", &message).await?;
     let without_envelope = SubmitRequest { recipients: Vec::new(), ..raw("", RAW.into()) };
     api.submit(without_envelope).await?;
 
-    let (mut watched, mut delivered) = (api.events().await?, Vec::new());
+    let mut watched = api.events().await?;
+    let mut delivered = Vec::new();
     while delivered.len() < 3 {
         let event = tokio::time::timeout(PATIENCE, watched.try_next()).await??;
         let event = event.context("the watch ended")?;
         assert_ne!(event.recipient, "dry@gmail.example");
         if event.kind() == EventKind::Delivered {
             let message = event.message.clone().context("no summary")?;
-            let (id, original) = (message.header_message_id, message.original_recipient);
+            let id = message.header_message_id;
+            let original = message.original_recipient;
             let facts = format!("{} {id} {:?} {original}", event.recipient, event.tags);
             delivered.push((facts, event.class()));
         }

@@ -140,7 +140,8 @@ async fn a_session_has_the_scopes_and_the_end_of_its_key(
     cluster: &Cluster,
     url: &str,
 ) -> anyhow::Result<()> {
-    let (tenant, name) = ("acme".to_owned(), "ann".to_owned());
+    let tenant = "acme".to_owned();
+    let name = "ann".to_owned();
     let request = CreateKeyRequest {
         tenant: tenant.clone(),
         name: name.clone(),
@@ -169,7 +170,8 @@ async fn a_session_has_the_scopes_and_the_end_of_its_key(
 async fn logging_out_ends_the_session(cluster: &mut Cluster, url: &str) -> anyhow::Result<()> {
     let mut browsers = Vec::new();
     for key in [ADMIN_KEY, cluster.key(0)?] {
-        let (ended, other) = (Browser::log_in(url, key).await?, Browser::log_in(url, key).await?);
+        let ended = Browser::log_in(url, key).await?;
+        let other = Browser::log_in(url, key).await?;
         ensure!(ended.post("/logout", "").await? == 303);
         ensure!(ended.get("/live").await?.0 == 303);
         browsers.push((ended, other));

@@ -146,8 +146,8 @@ pub(super) fn renew_certificate(cluster: &mut Cluster, days: u64) -> anyhow::Res
     let mut params = rcgen::CertificateParams::new(["localhost".to_owned()])?;
     let end = u64::try_from(SystemClock.now().as_second())? + days * 86_400;
     params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end);
-    let (key, files) =
-        (rcgen::KeyPair::generate()?, &cluster.stack()?.reconfigure(|_| {})?.ingest.tls);
+    let key = rcgen::KeyPair::generate()?;
+    let files = &cluster.stack()?.reconfigure(|_| {})?.ingest.tls;
     std::fs::write(&files.certificate, params.self_signed(&key)?.pem())?;
     Ok(std::fs::write(&files.key, key.serialize_pem())?)
 }

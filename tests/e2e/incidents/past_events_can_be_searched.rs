@@ -9,7 +9,8 @@ use crate::PROGRAM;
 async fn past_events_can_be_searched() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).administered().tenant("globex");
     let cluster = setup.start_with(0).await?;
-    let (admin, globex) = (cluster.verbs_with(ADMIN_KEY)?, cluster.verbs_of(1)?);
+    let admin = cluster.verbs_with(ADMIN_KEY)?;
+    let globex = cluster.verbs_of(1)?;
     cluster.api(1)?.submit(letter("eve@gmail.example")).await?;
     cluster.api(0)?.submit(letter("ann@gmail.example")).await?;
 

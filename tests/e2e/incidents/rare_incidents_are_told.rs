@@ -28,7 +28,8 @@ const GUARD: &str = "KV_guard";
 #[ignore = "needs root: make proof"]
 async fn incidents_beside_the_queue() -> anyhow::Result<()> {
     ensure!(Disk::is_possible(), "mounting a disk needs root");
-    let (disk, monitor) = (Disk::new(32 << 20, Order::Any)?, Receiver::start().await?);
+    let disk = Disk::new(32 << 20, Order::Any)?;
+    let monitor = Receiver::start().await?;
     let mut notices = Notices::start().await?;
     monitor.answer("heartbeat", Some("404 Not Found"));
     let setup = setup(&notices).with_postgres().redis_storing_in(disk.store());
@@ -41,7 +42,8 @@ async fn incidents_beside_the_queue() -> anyhow::Result<()> {
     let mut cluster = setup.start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
     start_events(&mut cluster, "events").await?;
-    let (api, admin) = (cluster.api(0)?, cluster.admin()?);
+    let api = cluster.api(0)?;
+    let admin = cluster.admin()?;
 
     cluster.administer("suppression add former@gmail.example --tenant operator").await?;
     cluster.administer("tenant contacts operator former@gmail.example").await?;

@@ -32,7 +32,8 @@ const BLOCKED: usize = 6;
 
 #[tokio::test]
 async fn each_incident_is_listed_until_it_is_repaired() -> anyhow::Result<()> {
-    let (receiver, mut notices) = (Receiver::start().await?, Notices::start().await?);
+    let receiver = Receiver::start().await?;
+    let mut notices = Notices::start().await?;
     let (mut cluster, second) = start(&notices).await?;
     let blocked = block_the_source(&mut cluster).await?;
     blocked.learns(Cause::Blocklist, ALL).await?;
@@ -160,7 +161,8 @@ async fn start(notices: &Notices) -> anyhow::Result<(Cluster, Api)> {
 }
 
 async fn block_the_source(cluster: &mut Cluster) -> anyhow::Result<Operator> {
-    let (mut operator, api) = (Operator::of(cluster, "distrusting.example")?, cluster.api(0)?);
+    let mut operator = Operator::of(cluster, "distrusting.example")?;
+    let api = cluster.api(0)?;
     for number in 0..BLOCKED {
         operator.id =
             api.submit(letter(&format!("ann{number}@distrusting.example"))).await?.message_id;
@@ -173,7 +175,8 @@ async fn every_tool_shows_them(cluster: &mut Cluster) -> anyhow::Result<()> {
     let config = cluster.stack()?.config_file().display().to_string();
     let verbs = cluster.verbs()?;
     let doctor = verbs.run(&["doctor", "--to", "gmail.example", "--config", &config]).await?;
-    let (problems, top) = (cluster.administer("problems").await?, cluster.administer("top").await?);
+    let problems = cluster.administer("problems").await?;
+    let top = cluster.administer("top").await?;
     let kinds: BTreeSet<_> = INCIDENTS.iter().filter_map(|(id, _)| id.split('/').next()).collect();
     for kind in kinds {
         ensure!(

@@ -135,7 +135,8 @@ fn providers(config: &mut RawConfig) {
 
 /// Submits `count` messages to `domain`. Returns an operator who asks about the last one.
 async fn send(cluster: &mut Cluster, domain: &str, count: usize) -> anyhow::Result<Operator> {
-    let (mut operator, api) = (Operator::of(cluster, domain)?, cluster.api(0)?);
+    let mut operator = Operator::of(cluster, domain)?;
+    let api = cluster.api(0)?;
     for number in 0..count {
         let request = letter(&format!("customer{number}@{domain}"));
         operator.id = api.submit(request).await?.message_id;
@@ -145,7 +146,8 @@ async fn send(cluster: &mut Cluster, domain: &str, count: usize) -> anyhow::Resu
 
 /// A listener whose accept queue is full, so that the kernel drops further connection attempts.
 async fn black_hole(port: u16) -> anyhow::Result<(TcpListener, TcpStream)> {
-    let (socket, address) = (TcpSocket::new_v4()?, format!("{BLACK_HOLE}:{port}").parse()?);
+    let socket = TcpSocket::new_v4()?;
+    let address = format!("{BLACK_HOLE}:{port}").parse()?;
     socket.bind(address)?;
     let listener = socket.listen(0)?;
     Ok((listener, TcpStream::connect(address).await?))

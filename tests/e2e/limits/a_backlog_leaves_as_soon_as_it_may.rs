@@ -92,11 +92,12 @@ async fn a_backlog_leaves_when_its_pool_is_back() -> anyhow::Result<()> {
 #[tokio::test]
 async fn the_many_sites_of_one_provider_wait_in_the_queue() -> anyhow::Result<()> {
     const ADDRESS: &str = "127.0.9.1";
-    let (first, all) = (sized(40, 400), sized(150, 20_000));
+    let first = sized(40, 400);
+    let all = sized(150, 20_000);
     let setup = setup().configured(|config| {
         // The simulator adds its own exchanger to each domain. Under another name, it would take mail past the cap.
-        let (address, mx_hosts) =
-            (Some(ADDRESS.into()), vec!["all.mail.protection.outlook.com".into()]);
+        let address = Some(ADDRESS.into());
+        let mx_hosts = vec!["all.mail.protection.outlook.com".into()];
         config.mailsim.providers =
             vec![RawProvider { address, mx_hosts, ..provider("microsoft365") }];
     });
@@ -108,7 +109,8 @@ async fn the_many_sites_of_one_provider_wait_in_the_queue() -> anyhow::Result<()
     });
     std::fs::write(cluster.stack()?.zone_file(), records.collect::<String>())?;
     cluster.administer("limit set microsoft365 --rate 1/d").await?;
-    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
     let mail = |number| bulk(&format!("ann@{}", domain(number)));
     submit_all(&api, (0..first).map(mail), |answer| books.accepted(answer)).await?;
     eventually("the first sites wait for the cap", patience(), async || {
@@ -136,7 +138,8 @@ async fn a_backlog_leaves_when_its_provider_is_back() -> anyhow::Result<()> {
     let mut events = cluster.api(0)?.events().await?;
     submit(&cluster, 0, backlog(), |_| "down.example".into()).await?;
     cluster.start_workers(sized(1, WORKERS.len())).await?;
-    let (mut tried, mut delivered) = (HashSet::new(), HashSet::new());
+    let mut tried = HashSet::new();
+    let mut delivered = HashSet::new();
     while tried.len() < backlog() {
         let event = timeout(patience(), events.try_next()).await??.context("no more events")?;
         if event.kind() == EventKind::Delivered {
@@ -167,7 +170,8 @@ async fn a_backlog_that_may_not_leave_expires() -> anyhow::Result<()> {
         config.delivery.window = 1000;
     });
     let cluster = setup.start_with(1).await?;
-    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
     let brief = |number| SubmitRequest {
         lifetime_seconds: 30,
         ..bulk(&format!("to{number}@capped.example"))
@@ -185,7 +189,8 @@ async fn a_backlog_that_may_not_leave_expires() -> anyhow::Result<()> {
 /// A cap comes first: a worker that is short of CPU would postpone nothing at the rate alone.
 #[tokio::test]
 async fn postponed_tenants_take_turns() -> anyhow::Result<()> {
-    let (first, second) = (sized(400, 8000), sized(200, 2000));
+    let first = sized(400, 8000);
+    let second = sized(200, 2000);
     let setup = setup().tenant("globex").configured(|config| {
         config.delivery.window = sized(400, config.delivery.window);
         let mut capped = limited("limited", 1);
@@ -234,7 +239,8 @@ async fn a_healthy_provider_always_gets_mail() -> anyhow::Result<()> {
         9..11 => "big2.example".to_owned(),
         _ => format!("d{}.p{}.example", number / 20 % 100, number / 7 % TAIL),
     };
-    let (mut arrivals, mut arrived) = (cluster.arrivals()?, 0);
+    let mut arrivals = cluster.arrivals()?;
+    let mut arrived = 0;
     let began = SystemClock.now();
     submit(&cluster, 0, count, domain).await?;
     let healthy = (0..count).filter(|number| number % 20 >= 7).count();
@@ -268,7 +274,8 @@ async fn submit(
 /// Waits until mail is postponed, and hardly anything has been written to the streams of deferred jobs for a while.
 async fn stands_still(cluster: &Cluster) -> anyhow::Result<()> {
     // A provider that is down gets a probe every four seconds from each worker, and each probe defers a job.
-    let (span, probes) = (Duration::from_secs(sized(8, 60)), sized(0, 100));
+    let span = Duration::from_secs(sized(8, 60));
+    let probes = sized(0, 100);
     let url = cluster.nats_url()?;
     let writes = async || {
         let streams = broker::streams(url).await?.into_iter();
@@ -286,7 +293,8 @@ async fn stands_still(cluster: &Cluster) -> anyhow::Result<()> {
 
 /// Compares the events with the ledger. Nothing is left in the queue, not even a ticket.
 async fn all_arrive_once(cluster: &Cluster, books: &mut Books) -> anyhow::Result<()> {
-    let (count, mut events) = (books.accepted_count(), cluster.api(0)?.events().await?);
+    let count = books.accepted_count();
+    let mut events = cluster.api(0)?.events().await?;
     books.read_until_ended(count, &mut events, patience()).await?;
     drained(cluster.nats_url()?).await?;
     let reconciled = books.reconcile(cluster.ledger()?);

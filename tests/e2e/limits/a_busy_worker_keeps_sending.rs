@@ -50,7 +50,8 @@ async fn a_busy_worker_keeps_sending() -> anyhow::Result<()> {
     };
     submit_all(&api, (0..CAMPAIGN).map(|number| bulk(&to(number))), drop).await?;
 
-    let (mut arrivals, mut arrived) = (cluster.arrivals()?, Vec::new());
+    let mut arrivals = cluster.arrivals()?;
+    let mut arrived = Vec::new();
     cluster.stack()?.start_worker("worker-1")?;
     let mut wait_for = async |count| {
         eventually("the campaign arrives", PATIENCE * 2, async || {

@@ -46,7 +46,8 @@ async fn a_provider_that_hangs_delays_no_other() -> anyhow::Result<()> {
         config.mailsim.providers.extend(others);
     });
     let pair = Pair::start(setup).await?;
-    let (cluster, began) = (&pair.troubled, Instant::now());
+    let cluster = &pair.troubled;
+    let began = Instant::now();
     let acme = cluster.api(0)?;
     for name in STATES.into_iter().chain(["defers", "closed"]) {
         let letters = (0..MESSAGES).map(|number| bulk(&format!("customer{number}@{name}.example")));

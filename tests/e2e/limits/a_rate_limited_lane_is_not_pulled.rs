@@ -50,8 +50,10 @@ async fn a_limited_lane_postpones_and_blocks_nothing() -> anyhow::Result<()> {
         config.mailsim.providers = vec![provider("limited"), provider("gmail")];
     });
     let mut cluster = setup.start_with(0).await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
-    let (mut many, mut few) = (Books::default(), Books::default());
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
+    let mut many = Books::default();
+    let mut few = Books::default();
     let campaign = (0..MANY).map(|number| bulk(&format!("customer{number}@limited.example")));
     submit_all(&acme, campaign, |answer| many.accepted(answer)).await?;
     let began = Instant::now();
@@ -70,7 +72,8 @@ async fn a_limited_lane_postpones_and_blocks_nothing() -> anyhow::Result<()> {
     assert!(sent < MANY, "the few waited for the many");
 
     many.read_until_ended(MANY, &mut acme.events().await?, PATIENCE).await?;
-    let (took, ideal) = (began.elapsed().as_secs_f64(), MANY as f64 / f64::from(RATE));
+    let took = began.elapsed().as_secs_f64();
+    let ideal = MANY as f64 / f64::from(RATE);
     println!("{MANY} took {took:.1} s, at {RATE} a second {ideal:.1} s");
     let at_most = ideal * sized(MAX_TIME_RATIO[0], MAX_TIME_RATIO[1]);
     assert!(took < at_most, "{took:.1} s against {ideal:.1}");
@@ -96,7 +99,8 @@ async fn jobs_are_not_sent_past_their_lifetime() -> anyhow::Result<()> {
         config.mailsim.providers = vec![provider("limited")];
     });
     let cluster = setup.start_with(1).await?;
-    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
     let letters = (0..FEW).map(|number| SubmitRequest {
         lifetime_seconds: LIFETIME,
         ..letter(&format!("customer{number}@limited.example"))

@@ -28,8 +28,10 @@ async fn a_slow_provider_delays_no_other() -> anyhow::Result<()> {
     });
     let mut cluster = setup.start().await?;
     cluster.stack()?.start_ingest().await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
-    let (mut slow, mut others) = (Vec::new(), Books::default());
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
+    let mut slow = Vec::new();
+    let mut others = Books::default();
     let letters = (0..SLOW).map(|number| letter(&format!("customer{number}@slow.example")));
     submit_all(&acme, letters, |answer| slow.push(answer)).await?;
     cluster.stack()?.start_worker("worker-1")?;
@@ -77,7 +79,8 @@ async fn many_dead_domains_delay_no_other() -> anyhow::Result<()> {
     });
     let mut cluster = setup.start().await?;
     cluster.stack()?.start_ingest().await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     let letters = (0..DEAD).map(|number| letter(&format!("ann@dead{number}.example")));
     submit_all(&acme, letters, |_| {}).await?;
     let mut others = Books::default();

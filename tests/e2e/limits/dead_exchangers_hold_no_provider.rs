@@ -63,8 +63,8 @@ fn zone(domains: usize) -> String {
         "mixed.google.example. 60 IN MX 1 mx.evil.example.\nmx.evil.example. 60 IN A 127.0.9.99\n"
             .to_owned();
     for (number, (_, hosts)) in (0..domains).zip(WORKING.iter().cycle()) {
-        let (host, address) =
-            (format!("web{number}.{hosts}."), dead_address(number / WORKING.len()));
+        let host = format!("web{number}.{hosts}.");
+        let address = dead_address(number / WORKING.len());
         zone += &format!("evil{number}.example. 60 IN MX 10 {host}\n{host} 60 IN A {address}\n");
     }
     zone

@@ -48,7 +48,8 @@ async fn a_learned_rate_outlives_a_worker_and_redis() -> anyhow::Result<()> {
     const MESSAGES: usize = 8000;
     let limit = RawHiddenLimit { messages: 100, ..RawHiddenLimit::default() };
     let mut cluster = start(true, vec![limit], 4).await?;
-    let (api, mut books) = (cluster.api(0)?, Books::reporting_duplicates());
+    let api = cluster.api(0)?;
+    let mut books = Books::reporting_duplicates();
     let mut events = api.events().await?;
     submit_all(&api, letters(0..MESSAGES), |answer| books.accepted(answer)).await?;
     books.read_until_ended(MESSAGES / 2, &mut events, TIMEOUT).await?;
@@ -74,7 +75,8 @@ async fn a_learned_rate_outlives_a_worker_and_redis() -> anyhow::Result<()> {
 async fn full_speed() -> anyhow::Result<f64> {
     const MESSAGES: usize = 20_000;
     let cluster = start(false, Vec::new(), 2).await?;
-    let (api, started_at) = (cluster.api(0)?, SystemClock.now());
+    let api = cluster.api(0)?;
+    let started_at = SystemClock.now();
     submit_all(&api, letters(0..MESSAGES), drop).await?;
     let rate = peak_rate(&cluster.ledger()?, started_at, f64::MAX);
     cluster.finish().await?;
@@ -87,7 +89,8 @@ async fn a_receiver_without_limits_gets_full_speed_within_90_seconds() -> anyhow
     // A steady load needs some CPU to spare.
     let offered = (full_speed().await? * 0.8).min(1500.0) as usize;
     let cluster = start(true, Vec::new(), 2).await?;
-    let (api, started_at) = (cluster.api(0)?, SystemClock.now());
+    let api = cluster.api(0)?;
+    let started_at = SystemClock.now();
     let mut seconds = tokio::time::interval(Duration::from_secs(1));
     for second in 0..90 {
         seconds.tick().await;

@@ -16,7 +16,8 @@ async fn other_mail_overtakes_a_queued_campaign() -> anyhow::Result<()> {
     let campaign = messages(CAMPAIGN);
     let setup = Setup::new(PROGRAM).tenant("globex").configured(|config| config.nats.lanes = 1);
     let mut cluster = setup.start_with(0).await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     let mut few = Books::default();
     let letters = (0..campaign).map(|number| bulk(&format!("customer{number}@gmail.example")));
     submit_all(&acme, letters, drop).await?;

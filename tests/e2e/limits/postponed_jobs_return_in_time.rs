@@ -34,7 +34,8 @@ async fn postponed_jobs_return_in_time() -> anyhow::Result<()> {
         Ok((times.len() >= MESSAGES).then_some(()))
     })
     .await?;
-    let (first, last) = (times.iter().min(), times.iter().max());
+    let first = times.iter().min();
+    let last = times.iter().max();
     let first = first.context("nothing arrived")?;
     let took = last.unwrap_or(first).duration_since(*first).as_secs_f64();
     let ideal = MESSAGES as f64 / f64::from(RATE);

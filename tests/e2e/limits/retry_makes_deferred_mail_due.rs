@@ -24,7 +24,8 @@ async fn only_the_tenants_deferred_mail_is_retried() -> anyhow::Result<()> {
     }
     let send_at = Some(api::timestamp_to_wire(SystemClock.now() + Duration::from_secs(3600)));
     cluster.api(0)?.submit(SubmitRequest { send_at, ..of("later") }).await?;
-    let (acme, admin) = (cluster.verbs()?, cluster.verbs_with(ADMIN_KEY)?);
+    let acme = cluster.verbs()?;
+    let admin = cluster.verbs_with(ADMIN_KEY)?;
     let suspended =
         admin.run(&["suspend", "--campaign", "held", "--for", "1h", "--reason", "a test"]).await?;
     assert_eq!(suspended.code, Some(0), "{suspended:?}");

@@ -55,7 +55,8 @@ async fn goes_first(
     limits: RawProviderLimits,
     latency: &str,
 ) -> anyhow::Result<()> {
-    let (north, south) = (domain_in(0)?, domain_in(1)?);
+    let north = domain_in(0)?;
+    let south = domain_in(1)?;
     let world = [&north, &south].map(|domain| mailsim::config::RawProvider {
         domains: vec![domain.to_string()],
         latency: latency.into(),

@@ -39,7 +39,8 @@ async fn a_log_keeps_redis_small() -> anyhow::Result<()> {
 
 /// Sends each message in a call of its own, with an idempotency key, which takes the most memory.
 async fn a_day_of_mail_fits(cluster: &Cluster, redis: &str) -> anyhow::Result<()> {
-    let (count, api) = (sized(100, 20_000), cluster.api(0)?);
+    let count = sized(100, 20_000);
+    let api = cluster.api(0)?;
     let message = |n: usize| keyed(&format!("reader{n}@gmail.example"), &format!("{n:036}"));
     deliver_all(&api, (0..count).map(message).collect(), patience(PATIENCE)).await?;
     let unprojected = "local n = 0 for _, key in ipairs(redis.call('KEYS', '*:done:*')) do \
@@ -66,7 +67,8 @@ async fn a_day_of_mail_fits(cluster: &Cluster, redis: &str) -> anyhow::Result<()
 }
 
 async fn the_log_answers_for_older_mail(cluster: &mut Cluster, redis: &str) -> anyhow::Result<()> {
-    let (api, acme) = (cluster.api(0)?, cluster.verbs()?);
+    let api = cluster.api(0)?;
+    let acme = cluster.verbs()?;
     // The suppressed recipient leaves the call unfinished.
     acme.run(&["suppression", "add", "bob@gmail.example"]).await?;
     let to = letter_to(&["ann@gmail.example", "bob@gmail.example"]);

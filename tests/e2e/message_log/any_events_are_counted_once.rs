@@ -39,7 +39,8 @@ async fn any_events_are_counted_once() -> anyhow::Result<()> {
     let mut cluster = setup.saying_anything().start_with(0).await?;
     let api = cluster.api(0)?;
     let stream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
-    let (old, scheduled) = (old_mail(), job("scheduled", 40, 0));
+    let old = old_mail();
+    let scheduled = job("scheduled", 40, 0);
     let due = Event { next_attempt_at: ago(0, 0), ..scheduled.clone() };
     let story = story();
     // Two transactions, and the later events first.
@@ -251,7 +252,8 @@ async fn leave_running(database: &PostgresServer, statements: &str) -> anyhow::R
 
 /// A lock on the table `mail` makes a search slow. Statistics do not read that table.
 async fn an_abandoned_search_delays_no_other_tenant(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     let database = cluster.postgres()?;
     leave_running(database, "BEGIN; LOCK mail; SELECT pg_sleep(120)").await?;
     let waits = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'relation' AND query LIKE 'SELECT found%'";

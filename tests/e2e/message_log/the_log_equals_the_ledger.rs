@@ -33,7 +33,8 @@ async fn the_log_equals_the_ledger() -> anyhow::Result<()> {
     let mut cluster = setup.with_postgres().saying_anything().start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     cluster.administer("tenant counted-tags acme plan").await?;
     // A tenth of the addresses are dead, and the guard would hold a backlog of them.
     cluster.administer("guard set --action off").await?;
@@ -67,14 +68,16 @@ async fn the_log_equals_the_ledger() -> anyhow::Result<()> {
 fn of_globex() -> SubmitRequest {
     let mut request = letter("control-0-0@gmail.example");
     if let Some(Content::Parts(parts)) = &mut request.content {
-        (parts.from, parts.subject) = ("news@globex.example".into(), FORMULA.into());
+        parts.from = "news@globex.example".into();
+        parts.subject = FORMULA.into();
     }
     request
 }
 
 /// Sends a campaign of acme, and returns how long it took until the simulator had its last word on each recipient.
 async fn campaign(cluster: &Cluster, name: &str) -> anyhow::Result<Duration> {
-    let (count, began) = (sized(6, 6000), Instant::now());
+    let count = sized(6, 6000);
+    let began = Instant::now();
     let message = |number: usize| {
         let to = (0..RECIPIENTS).map(|index| match index {
             1 => format!("bounce+{name}-{number}@gmail.example"),
@@ -92,7 +95,8 @@ async fn campaign(cluster: &Cluster, name: &str) -> anyhow::Result<Duration> {
             ..letter_to(&[])
         }
     };
-    let (api, mut last) = (cluster.api(0)?, Vec::new());
+    let api = cluster.api(0)?;
+    let mut last = Vec::new();
     submit_all(&api, (0..count).map(message), |it| last.push(it.message_id)).await?;
     for id in last {
         eventually("the mail ends", patience(PATIENCE), async || {
@@ -114,7 +118,8 @@ fn ledger(cluster: &Cluster) -> anyhow::Result<Vec<Entry>> {
 }
 
 async fn compare_with_the_ledger(cluster: &Cluster) -> anyhow::Result<()> {
-    let (api, ledger) = (cluster.api(0)?, ledger(cluster)?);
+    let api = cluster.api(0)?;
+    let ledger = ledger(cluster)?;
     let grouped = StatisticsRequest {
         group_by: vec![Dimension::Campaign.into(), Dimension::Provider.into()],
         ..StatisticsRequest::default()
@@ -168,7 +173,8 @@ async fn compare_with_the_ledger(cluster: &Cluster) -> anyhow::Result<()> {
 async fn each_filter_finds_its_mail(cluster: &Cluster) -> anyhow::Result<()> {
     let ledger = ledger(cluster)?;
     let header = ledger.iter().find_map(|it| it.message_id.as_ref());
-    let (header, all) = (header.context("no Message-ID")?, ledger.len());
+    let header = header.context("no Message-ID")?;
+    let all = ledger.len();
     for (flags, expected) in [
         ("--to CONTROL-0-0@gmail.example", 1),
         ("--to @slow.example", all / RECIPIENTS),
@@ -217,7 +223,8 @@ async fn events_are_listed_in_pages(cluster: &Cluster, api: &Api) -> anyhow::Res
             }
         }
     };
-    let (ledger, all) = (ledger(cluster)?, list(ListEventsRequest::default()).await?);
+    let ledger = ledger(cluster)?;
+    let all = list(ListEventsRequest::default()).await?;
     let microsecond =
         |time: Option<prost_types::Timestamp>| time.map(|it| (it.seconds, it.nanos / 1000));
     assert!(all.is_sorted_by_key(|event| microsecond(event.occurred_at)));
@@ -316,7 +323,8 @@ async fn the_log_outlasts_redis(cluster: &mut Cluster, api: &Api) -> anyhow::Res
 
 /// Sends a bounce for a message that has arrived.
 async fn bounce(cluster: &mut Cluster, arrival: &Entry) -> anyhow::Result<()> {
-    let (return_path, recipient) = (&arrival.sender, &arrival.recipient);
+    let return_path = &arrival.sender;
+    let recipient = &arrival.recipient;
     let connection = TcpStream::connect(cluster.stack()?.feedback_address()?).await?;
     let mut server = Dialogue::begin(connection).await?;
     let report = format!(

@@ -35,7 +35,8 @@ async fn the_log_stays_within_its_limit() -> anyhow::Result<()> {
     let setup = setup.configured(|config| config.message_log.max_bytes = LIMIT.to_string());
     let mut cluster = setup.start_with(1).await?;
     let stream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     let entries = [("acme", true), ("acme", false), ("globex", false)];
     let entries = entries.map(|(tenant, is_admin)| call(tenant, is_admin, "Old"));
     // The retention drops its partition.
@@ -90,7 +91,8 @@ fn call(tenant: &str, is_admin: bool, method: &str) -> Event {
 async fn flood(stream: &jetstream::Context) -> anyhow::Result<()> {
     let mut waiting = Vec::new();
     for first in (0..JOBS).step_by(WAITING) {
-        let (mut accepted, mut delivered) = (Vec::new(), Vec::new());
+        let mut accepted = Vec::new();
+        let mut delivered = Vec::new();
         for number in (first..).take(WAITING) {
             let days = 5 - (number * 5 / JOBS).cast_signed();
             let mut one = job(&format!("{number:0400}"), days, 0);
@@ -114,7 +116,9 @@ async fn coverage(api: &Api) -> anyhow::Result<LogCoverage> {
 
 async fn check(cluster: &mut Cluster) -> anyhow::Result<()> {
     let verbs = cluster.verbs()?;
-    let (acme, globex, database) = (cluster.api(0)?, cluster.api(1)?, cluster.postgres()?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
+    let database = cluster.postgres()?;
     let size = "SELECT sum(pg_total_relation_size(relid)) FROM pg_stat_user_tables";
     let size: u64 = database.query(size).await?.parse()?;
     assert!((LIMIT / 2..LIMIT).contains(&size), "{size} bytes");
@@ -173,14 +177,16 @@ async fn refused_input_stops_no_writer(
     cluster: &mut Cluster,
     stream: &jetstream::Context,
 ) -> anyhow::Result<()> {
-    let (globex, database) = (cluster.api(1)?, cluster.postgres()?);
+    let globex = cluster.api(1)?;
+    let database = cluster.postgres()?;
     let refuse = "ALTER TABLE mail ADD CHECK (campaign <> 'refused'); ALTER TABLE audit ADD CHECK (method <> 'Refused');
                   ALTER TABLE content ADD CHECK (size_bytes < 20000)";
     database.query(refuse).await?;
     let jobs = ["before", "refused", "after"].map(|name| of("globex", job(name, 0, 0)));
     let calls = ["Refused", "After"].map(|method| call("globex", false, method));
     publish(stream, [&jobs[..], &calls].concat()).await?;
-    let (refused, kept) = (letter_of(30_000, "bob@gmail.example"), letter("bob@gmail.example"));
+    let refused = letter_of(30_000, "bob@gmail.example");
+    let kept = letter("bob@gmail.example");
     globex.submit(refused).await?;
     globex.submit(kept).await?;
     let written = "SELECT (SELECT count(*) FROM content) = 2 AND EXISTS (SELECT FROM audit WHERE method = 'After')

@@ -192,7 +192,8 @@ async fn keeps_neighbours_out(machine: &Machine) -> anyhow::Result<()> {
     ensure!(said.contains("refuses the login"), "{said}");
     ensure!(!said.contains("trying again"), "{said}");
 
-    let (log, config) = (machine.log()?, std::fs::read_to_string(data.join("nats/nats.conf"))?);
+    let log = machine.log()?;
+    let config = std::fs::read_to_string(data.join("nats/nats.conf"))?;
     let password = config.split("password: \"").nth(1).and_then(|rest| rest.split('"').next());
     let key = std::fs::read_to_string(data.join("api-key"))?;
     ensure!(!log.contains(password.context("no password")?), "the log has the password of NATS");

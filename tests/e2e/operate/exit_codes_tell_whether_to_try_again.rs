@@ -57,7 +57,8 @@ async fn exit_codes_tell_whether_to_try_again() -> anyhow::Result<()> {
 #[tokio::test]
 async fn events_exits_cleanly_on_a_closed_pipe() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
-    let (api, verbs) = (cluster.api(0)?, cluster.verbs()?);
+    let api = cluster.api(0)?;
+    let verbs = cluster.verbs()?;
     let mut events =
         verbs.command(&["events", "--since", "2026-01-01T00:00:00Z", "--follow"]).spawn()?;
     api.submit(letter("ann@gmail.example")).await?;

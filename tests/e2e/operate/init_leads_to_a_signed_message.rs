@@ -50,7 +50,9 @@ fn records_in(text: &str) -> Vec<Vec<&str>> {
 }
 
 fn zone_line(row: &[&str]) -> String {
-    let (kind, name, value) = (row[0], row[1], row[2..].join(" "));
+    let kind = row[0];
+    let name = row[1];
+    let value = row[2..].join(" ");
     match kind {
         "TXT" => format!("{name}. 60 IN TXT \"{value}\""),
         _ => format!("{name}. 60 IN {kind} {value}"),

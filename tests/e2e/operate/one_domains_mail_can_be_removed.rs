@@ -38,7 +38,8 @@ async fn one_domains_mail_can_be_removed() -> anyhow::Result<()> {
     submit_all(&api, letters("yahoo.example"), |sent| books.accepted(sent)).await?;
 
     let all = count(&url, &[">"]).await?;
-    let (removed, left) = (count(&url, &REMOVED).await?, count(&url, &LEFT).await?);
+    let removed = count(&url, &REMOVED).await?;
+    let left = count(&url, &LEFT).await?;
     assert!(removed > 1 && left > 1 && removed + left == all, "{removed} and {left} of {all}");
     remove(&url, &REMOVED).await?;
     assert_eq!((count(&url, &REMOVED).await?, count(&url, &LEFT).await?), (0, left));

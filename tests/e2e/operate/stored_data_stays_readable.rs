@@ -22,7 +22,8 @@ async fn upgrade_from(version: &str) -> anyhow::Result<()> {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(version);
     let expected: Value = serde_json::from_slice(&std::fs::read(fixture.join("expected.json"))?)?;
     let part = |name: &str| expected[name].as_object().context("a part is missing");
-    let (copy, inbox) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let copy = tempfile::tempdir()?;
+    let inbox = tempfile::tempdir()?;
     let mut cluster = start_on(&fixture, copy.path(), inbox.path()).await?;
 
     cluster.stack()?.start_ingest().await?;

@@ -73,7 +73,8 @@ fn to_gmail(cluster: &Cluster) -> anyhow::Result<usize> {
 
 /// Submits messages until one waits. Mail is delivered until the worker sees the suspension.
 async fn send_until_it_waits(cluster: &Cluster, admin: &Verbs) -> anyhow::Result<String> {
-    let (api, mut number) = (cluster.api(0)?, 0);
+    let api = cluster.api(0)?;
+    let mut number = 0;
     eventually("a message waits", PATIENCE, async || {
         number += 1;
         let sent = api.submit(letter(&format!("customer{number}@gmail.example"))).await?;

@@ -10,7 +10,8 @@ use crate::PROGRAM;
 async fn flags_beat_the_environment_which_beats_the_profile() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
     let url = cluster.stack()?.url();
-    let (home, address) = (cluster.file("home"), url.trim_start_matches("http://"));
+    let home = cluster.file("home");
+    let address = url.trim_start_matches("http://");
     let directory = home.join(".config/postrider");
     std::fs::create_dir_all(&directory)?;
     std::fs::write(directory.join("key"), format!("{}\n", cluster.verbs()?.key()))?;
@@ -20,7 +21,8 @@ async fn flags_beat_the_environment_which_beats_the_profile() -> anyhow::Result<
     );
     std::fs::write(directory.join("client.toml"), profiles)?;
     let key_file = directory.join("key").display().to_string();
-    let (down, stranger) = (("POSTRIDER_SERVER", "127.0.0.1:1"), ("POSTRIDER_API_KEY", "x"));
+    let down = ("POSTRIDER_SERVER", "127.0.0.1:1");
+    let stranger = ("POSTRIDER_API_KEY", "x");
     for (variable, flags, code) in [
         (None, &[][..], 0),
         (None, &["--profile", "down"], 75),

@@ -28,7 +28,8 @@ async fn the_cli_reaches_an_api_behind_tls() -> anyhow::Result<()> {
 
     let api = cluster.stack()?.url();
     let (_, api) = api.split_once("://").context("read the API's address")?;
-    let (api, proxy) = (api.to_owned(), TcpListener::bind("127.0.0.1:0").await?);
+    let api = api.to_owned();
+    let proxy = TcpListener::bind("127.0.0.1:0").await?;
     let server = format!("https://localhost:{}", proxy.local_addr()?.port());
     let mut proxying = JoinSet::new();
     proxying.spawn(async move {

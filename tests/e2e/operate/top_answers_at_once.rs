@@ -26,10 +26,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 async fn top_answers_at_once() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).administered().saying_anything();
     let cluster = setup.start_with(1).await?;
-    let (mails, domains) = (sized(MESSAGES, ALL_MESSAGES), sized(DOMAINS, ALL_DOMAINS));
+    let mails = sized(MESSAGES, ALL_MESSAGES);
+    let domains = sized(DOMAINS, ALL_DOMAINS);
     plan(&cluster, mails, domains).await?;
 
-    let (api, mut longest) = (cluster.admin()?, Duration::ZERO);
+    let api = cluster.admin()?;
+    let mut longest = Duration::ZERO;
     // A large backlog is outdated or estimated until ingest has read it.
     eventually("the count is exact", PATIENCE, async || {
         let (answer, took) = top(&api, Grouping::Domain).await?;
@@ -64,7 +66,8 @@ async fn top_answers_at_once() -> anyhow::Result<()> {
 
 /// Schedules `mails` messages for tomorrow.
 async fn plan(cluster: &Cluster, mails: usize, domains: usize) -> anyhow::Result<()> {
-    let (mails, to) = (mails.to_string(), format!("d{{{domains}}}.gmail.example"));
+    let mails = mails.to_string();
+    let to = format!("d{{{domains}}}.gmail.example");
     let load = ["load", "--class", "bulk", "--size", "1KiB"];
     let planned = ["--send-in", "24h", "--messages", &mails, "--to", &to];
     let loaded = cluster.verbs()?.run(&[&load[..], &planned].concat()).await?;

@@ -17,7 +17,8 @@ async fn verify_ends_under_load() -> anyhow::Result<()> {
     let setup =
         Setup::new(PROGRAM).configured(|config| config.delivery.retry_delays = vec!["1h".into()]);
     let cluster = setup.start_with(1).await?;
-    let (api, verbs) = (cluster.api(0)?, cluster.verbs()?);
+    let api = cluster.api(0)?;
+    let verbs = cluster.verbs()?;
     let before = (0..10).map(|number| letter(&format!("before{number}@gmail.example")));
     deliver_all(&api, before.collect(), PATIENCE).await?;
     // Makes sure that the events so far are older than `since`.

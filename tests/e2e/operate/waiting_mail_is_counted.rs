@@ -109,8 +109,8 @@ async fn a_large_backlog_is_estimated() -> anyhow::Result<()> {
     // A sample from the middle of the submissions lacks most of the second domain.
     sleep(NEXT_SAMPLE).await;
     let counted = top(&cluster, Grouping::Domain).await?;
-    let (total, gmail) =
-        (counted.total.clone().unwrap_or_default(), row(&counted, "gmail.example"));
+    let total = counted.total.clone().unwrap_or_default();
+    let gmail = row(&counted, "gmail.example");
     println!("{} of 3000 in all, {gmail} of 2000 to one domain", total.waiting);
     assert!(counted.estimated && total.waiting.abs_diff(3000) < 600, "{counted:?}");
     assert!((1400.0..2600.0).contains(&gmail), "{counted:?}");
@@ -159,7 +159,8 @@ async fn without_a_worker(cluster: &Cluster, each: usize) -> anyhow::Result<()> 
 
 /// Fails unless `top` and the metrics of all ingest processes agree with the ledger.
 async fn compare(cluster: &Cluster, each: usize) -> anyhow::Result<()> {
-    let (counted, ledger) = (top(cluster, Grouping::Domain).await?, cluster.ledger()?);
+    let counted = top(cluster, Grouping::Domain).await?;
+    let ledger = cluster.ledger()?;
     for (domain, labels) in KINDS {
         let delivered = ledger.iter().filter(|entry| {
             entry.outcome == Outcome::Accepted && entry.recipient.ends_with(domain)
@@ -201,10 +202,8 @@ async fn resuming_counts_the_same(cluster: &Cluster, each: usize) -> anyhow::Res
 }
 
 async fn suspend(cluster: &Cluster, selection: &[&str]) -> anyhow::Result<()> {
-    let (admin, order) = (
-        cluster.verbs_with(ADMIN_KEY)?,
-        ["suspend", "--for", "1h", "--reason", "typo", "--by", "ann"],
-    );
+    let admin = cluster.verbs_with(ADMIN_KEY)?;
+    let order = ["suspend", "--for", "1h", "--reason", "typo", "--by", "ann"];
     let printed = admin.run(&[&order, selection].concat()).await?;
     ensure!(printed.code == Some(0), "{printed:?}");
     Ok(())

@@ -21,11 +21,13 @@ async fn changes_and_exports_are_audited() -> anyhow::Result<()> {
     let setup = setup().configured(|config| config.ingest.admin_keys = vec![ann]);
     let mut cluster = setup.start_with(0).await?;
     start_events(&mut cluster, "events").await?;
-    let (url, receiver) = (cluster.url()?, Receiver::start().await?);
+    let url = cluster.url()?;
+    let receiver = Receiver::start().await?;
     let key =
         create_key(&cluster, "shop --tenant acme --network 127.0.0.0/8 --network 192.0.2.0/24")
             .await?;
-    let (ann, shop) = (Http::new(&url, ANNS_KEY)?, Http::new(&url, &key)?);
+    let ann = Http::new(&url, ANNS_KEY)?;
+    let shop = Http::new(&url, &key)?;
     let whoami = cluster.verbs_with(&key)?.run(&["whoami"]).await?.out;
     assert_eq!(whoami, "API key shop of tenant acme; scopes send,read; expires never\n");
 
@@ -141,8 +143,8 @@ async fn tenants_see_only_their_own(
     );
     assert_eq!(shop.call(&next, &Value::Null).await?["entries"][0], own["entries"][2]);
     for command in [&["audit"][..], &["events", "--kind", "audit", "--since", "1h"]] {
-        let (acme, globex) =
-            (cluster.verbs()?.run(command).await?, cluster.verbs_of(1)?.run(command).await?);
+        let acme = cluster.verbs()?.run(command).await?;
+        let globex = cluster.verbs_of(1)?.run(command).await?;
         assert!(acme.out.contains("acme/shop") && !acme.out.contains("(admin)"), "{acme:?}");
         assert!(
             globex.code == Some(0)

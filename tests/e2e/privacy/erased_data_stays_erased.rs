@@ -38,7 +38,8 @@ async fn erased_data_stays_erased() -> anyhow::Result<()> {
     start_events(&mut cluster, "events").await?;
     let scopes = "--scope send --scope read --scope erase --scope content";
     let key = create_key(&cluster, &format!("legal --tenant acme {scopes}")).await?;
-    let (acme, shop) = (Http::new(&cluster.url()?, &key)?, add_shop(&cluster).await?);
+    let acme = Http::new(&cluster.url()?, &key)?;
+    let shop = add_shop(&cluster).await?;
     let globex = Http::new(&cluster.url()?, cluster.key(1)?)?;
     cluster.administer("tenant content acme on").await?;
     cluster.administer("tenant content shop on").await?;

@@ -26,7 +26,8 @@ async fn erasing_escapes_no_guard() -> anyhow::Result<()> {
     start_events(&mut cluster, "events").await?;
     cluster.logged("ingest", "guard leading").await?;
     let key = create_key(&cluster, "legal --tenant acme --scope read --scope erase").await?;
-    let (api, http) = (cluster.api(0)?, Http::new(&cluster.url()?, &key)?);
+    let api = cluster.api(0)?;
+    let http = Http::new(&cluster.url()?, &key)?;
 
     let campaign = (0..READERS).map(|number| SubmitRequest {
         campaign: "spring".into(),

@@ -60,7 +60,8 @@ async fn log_in(cluster: &Cluster, address: &str) -> anyhow::Result<Http> {
 }
 
 async fn a_link_works_once(cluster: &Cluster) -> anyhow::Result<()> {
-    let (browser, request) = (stranger(cluster)?, link(cluster, VIEWER).await?);
+    let browser = stranger(cluster)?;
+    let request = link(cluster, VIEWER).await?;
     let token = request["token"].as_str().context("no token")?;
     let forged = json!({ "token": format!("{token}0") });
     ensure!(ask(&browser, "POST /v1/login/use-link", &forged).await?.status == 401);
@@ -78,10 +79,8 @@ async fn each_role_has_its_calls(cluster: &Cluster) -> anyhow::Result<()> {
     for address in [VIEWER, SUPPORT, OWNER] {
         people.push(log_in(cluster, address).await?);
     }
-    let (content, cancel) = (
-        format!("GET /v1/messages/{MESSAGE}/content"),
-        format!("POST /v1/messages/{MESSAGE}/cancel"),
-    );
+    let content = format!("GET /v1/messages/{MESSAGE}/content");
+    let cancel = format!("POST /v1/messages/{MESSAGE}/cancel");
     let keep = json!({ "keep_content": true });
     // The index of the first role that may make the call.
     for (route, body, first) in [
@@ -112,7 +111,8 @@ async fn each_role_has_its_calls(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn an_owner_grants_roles_only_in_her_tenant(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.administer(&format!("user add {SUPPORT} --role owner --tenant globex")).await?;
-    let (owner, sam) = (log_in(cluster, OWNER).await?, log_in(cluster, SUPPORT).await?);
+    let owner = log_in(cluster, OWNER).await?;
+    let sam = log_in(cluster, SUPPORT).await?;
     let add = "PUT /v1/users/new@gmail.example";
     owner.call(add, &json!({ "role": "viewer" })).await?;
     for wider in [json!({ "role": "viewer", "tenant": "globex" }), json!({ "role": "operator" })] {
@@ -138,13 +138,15 @@ async fn an_owner_grants_roles_only_in_her_tenant(cluster: &Cluster) -> anyhow::
 }
 
 async fn sessions_end(cluster: &Cluster) -> anyhow::Result<()> {
-    let (first, second) = (log_in(cluster, VIEWER).await?, log_in(cluster, VIEWER).await?);
+    let first = log_in(cluster, VIEWER).await?;
+    let second = log_in(cluster, VIEWER).await?;
     first.call("POST /v1/identity/log-out", &json!({})).await?;
     for session in [&first, &second] {
         ensure!(status(session, "GET /v1/identity").await? == 401);
     }
     for (address, flags) in [(VIEWER, "viewer --tenant acme"), (OPERATOR, "operator")] {
-        let (session, unused) = (log_in(cluster, address).await?, link(cluster, address).await?);
+        let session = log_in(cluster, address).await?;
+        let unused = link(cluster, address).await?;
         let events = session.request("GET /v1/events?tenant=acme")?.send().await?;
         ensure!(events.status() == 200);
         cluster.administer(&format!("user remove {address}")).await?;

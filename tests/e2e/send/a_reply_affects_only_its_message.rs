@@ -212,13 +212,14 @@ async fn a_reply_affects_only_its_message() -> anyhow::Result<()> {
         by_outcome.entry(outcome).or_default().push(&case.what);
     }
     let count = |wanted| sessions.iter().filter(|session| **session == wanted).count();
-    let (again, idle) = (count(Session::UsedAgain), count(Session::LeftIdle));
+    let again = count(Session::UsedAgain);
+    let idle = count(Session::LeftIdle);
     ensure!(
         again > idle,
         "{again} sessions were used again, and {idle} were not although they could be"
     );
-    let (expected, found) =
-        (expect_test::expect_file!["a_reply_affects_only_its_message.txt"], table(outcomes));
+    let expected = expect_test::expect_file!["a_reply_affects_only_its_message.txt"];
+    let found = table(outcomes);
     sized(check_part as fn(&ExpectFile, &str), ExpectFile::assert_eq)(&expected, &found);
     cluster.finish().await
 }
@@ -227,7 +228,8 @@ async fn a_reply_affects_only_its_message() -> anyhow::Result<()> {
 async fn everything(api: &tests::Api, count: usize) -> anyhow::Result<Vec<Event>> {
     let mut watch = api.events().await?;
     let mut all = Vec::new();
-    let (mut seen, mut ended) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    let mut ended = BTreeSet::new();
     while ended.len() < count {
         let next = timeout(TIMEOUT, watch.next()).await.context("nothing more happens")?;
         let event = next.context("the server ended the watch")??;

@@ -65,7 +65,8 @@ async fn damaged_stored_bodies_are_not_sent() -> anyhow::Result<()> {
     books.accepted(api.submit(of_size("ann@gmail.example", LARGE)).await?);
 
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
-    let (bodies, (job, lease)) = (queue.bodies().await?, take(&queue).await?);
+    let bodies = queue.bodies().await?;
+    let (job, lease) = take(&queue).await?;
     let Body::Shared(SharedBody { name, .. }) = &job.body else {
         bail!("the content is in the job");
     };

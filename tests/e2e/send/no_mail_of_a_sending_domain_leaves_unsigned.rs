@@ -44,7 +44,8 @@ async fn no_mail_of_a_sending_domain_leaves_unsigned() -> anyhow::Result<()> {
     let both = ["domain", "add", "acme.example", "--dkim-algorithms", "rsa,ed25519"];
     assert_eq!(cluster.verbs()?.run(&both).await?.code, Some(0));
     cluster.stack()?.add_domain(0, "acme.example").await?;
-    let (verbs, api) = (cluster.verbs()?, cluster.api(0)?);
+    let verbs = cluster.verbs()?;
+    let api = cluster.api(0)?;
     deliver_odd(&api).await?;
     all_are_believed(&cluster, ODD).await?;
 
@@ -122,7 +123,8 @@ async fn damage_keys(
     }
     let mut missing = intact.clone();
     missing.keys.clear();
-    let (api, mut revision) = (cluster.api(0)?, record.revision);
+    let api = cluster.api(0)?;
+    let mut revision = record.revision;
     for (domain, recipient) in
         [(damaged, "damaged@gmail.example"), (missing, "missing@gmail.example")]
     {

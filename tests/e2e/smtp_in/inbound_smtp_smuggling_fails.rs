@@ -72,7 +72,8 @@ async fn submit_string(
     id: usize,
     string: Vec<u8>,
 ) -> anyhow::Result<(String, u64)> {
-    let (recipient, content) = (format!("s{id}@gmail.example"), around(&string, id));
+    let recipient = format!("s{id}@gmail.example");
+    let content = around(&string, id);
     let connection = TcpStream::connect(cluster.smtp_by(ListenerTls::None)?).await?;
     let mut client = Dialogue::begin(connection).await?;
     client.grant("EHLO client.example\r\n").await?;

@@ -69,7 +69,8 @@ async fn log_in(cluster: &Cluster) -> anyhow::Result<Vec<f64>> {
 #[tokio::test]
 async fn an_unknown_user_looks_like_a_wrong_password() -> anyhow::Result<()> {
     let cluster = cluster().await?;
-    let (mut known, mut unknown) = (Vec::new(), Vec::new());
+    let mut known = Vec::new();
+    let mut unknown = Vec::new();
     for number in 0..STRANGERS {
         let mut client = cluster.dialogue(Ipv4Addr::new(127, 1, 0, number)).await?;
         let mut replies = Vec::new();

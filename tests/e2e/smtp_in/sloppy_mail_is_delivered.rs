@@ -32,7 +32,8 @@ async fn sloppy_mail_is_delivered() -> anyhow::Result<()> {
     let records = tempfile::tempdir()?;
     let mut cluster = cluster(records.path()).await?;
     cluster.stack()?.start_feedback().await?;
-    let (contents, commands) = (sloppy_sessions::contents(), sloppy_sessions::commands());
+    let contents = sloppy_sessions::contents();
+    let commands = sloppy_sessions::commands();
     let ways = [Way::Data, Way::Bdat, Way::Grpc];
     for session in sloppy_sessions::refused() {
         for way in ways {

@@ -45,7 +45,8 @@ async fn shows(cluster: &Cluster, command: &str, text: &str) -> anyhow::Result<(
 #[tokio::test]
 async fn rules_choose_relays_and_a_relay_returns_by_itself() -> anyhow::Result<()> {
     let mut cluster = cluster().await?;
-    let (key, implicit) = (cluster.key(1)?.to_owned(), cluster.smtp_by(ListenerTls::Implicit)?);
+    let key = cluster.key(1)?.to_owned();
+    let implicit = cluster.smtp_by(ListenerTls::Implicit)?;
     let network = Relay::before(&cluster.smtp()?.to_string()).await?;
     network.cut();
     set_relay(&cluster, &format!("main {} --tenant acme", network.address()), &key).await?;
@@ -63,7 +64,8 @@ async fn rules_choose_relays_and_a_relay_returns_by_itself() -> anyhow::Result<(
     let api = cluster.api(0)?;
     let (first, ()) = tokio::try_join!(first_attempts(&api, mail, PATIENCE), mending)?;
     for (recipient, source) in [("ann@gmail.example", "main"), ("bob@slow.example", "other")] {
-        let (event, hop) = (&first[recipient], first[recipient].hop.clone().unwrap_or_default());
+        let event = &first[recipient];
+        let hop = first[recipient].hop.clone().unwrap_or_default();
         assert_eq!(
             (event.kind(), &*hop.source, &*hop.provider),
             (EventKind::Delivered, source, "127.0.0.1")
@@ -80,7 +82,8 @@ async fn rules_choose_relays_and_a_relay_returns_by_itself() -> anyhow::Result<(
 #[tokio::test]
 async fn a_refused_login_is_named_and_bounces_nothing() -> anyhow::Result<()> {
     let mut cluster = cluster().await?;
-    let (relay, wrong) = (format!("main {} --tenant acme", cluster.smtp()?), "not-the-password");
+    let relay = format!("main {} --tenant acme", cluster.smtp()?);
+    let wrong = "not-the-password";
     set_relay(&cluster, &relay, wrong).await?;
     let doctor = async |cluster: &mut Cluster| {
         let config = cluster.stack()?.config_file().display().to_string();

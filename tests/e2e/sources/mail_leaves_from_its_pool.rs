@@ -40,7 +40,8 @@ async fn three_workers_keep_to_pools_weights_and_limits() -> anyhow::Result<()> 
     cluster.administer("pool set default s1 s2 s3").await?;
     cluster.administer("pool set campaigns s4=3 s5=2 s6=1").await?;
     cluster.administer("pool add-rule campaigns --class bulk").await?;
-    let (workers, begun) = (["worker-1", "worker-2", "worker-3"], SystemClock.now());
+    let workers = ["worker-1", "worker-2", "worker-3"];
+    let begun = SystemClock.now();
     workers.iter().try_for_each(|worker| cluster.stack()?.start_worker(worker))?;
     cluster.shared_out(&workers, PATIENCE).await?;
 
@@ -57,7 +58,8 @@ async fn three_workers_keep_to_pools_weights_and_limits() -> anyhow::Result<()> 
     let ledger = cluster.ledger()?;
     assert!(ledger.len() >= count, "{}", ledger.len());
     for (n, expected) in (1..).zip([33.3, 33.3, 33.3, 50.0, 33.3, 16.7]) {
-        let (address, kind) = (format!("127.0.9.{n}"), if n <= 3 { "receipt" } else { "campaign" });
+        let address = format!("127.0.9.{n}");
+        let kind = if n <= 3 { "receipt" } else { "campaign" };
         let own: Vec<&Entry> =
             ledger.iter().filter(|entry| entry.client.to_string() == address).collect();
         let ehlo_name = format!("s{n}.acme.example");

@@ -126,7 +126,8 @@ async fn rate(cluster: &Cluster) -> anyhow::Result<f64> {
 /// The median rate of other mail in this cluster, and in one with an empty queue. Runs alternate,
 /// because machine load varies. The backlog's CPU use slows both equally.
 async fn by_turns(cluster: &Cluster, quiet: &Cluster) -> anyhow::Result<(f64, f64)> {
-    let (mut behind, mut empty) = (Vec::new(), Vec::new());
+    let mut behind = Vec::new();
+    let mut empty = Vec::new();
     for _ in 0..RUNS {
         behind.push(rate(cluster).await?);
         empty.push(rate(quiet).await?);
@@ -172,10 +173,12 @@ impl Watch {
         cluster: &Cluster,
         backlog: usize,
     ) -> anyhow::Result<(Duration, Vec<f64>)> {
-        (self.began, self.last) = (Instant::now(), (Instant::now(), self.used()?));
+        self.began = Instant::now();
+        self.last = (Instant::now(), self.used()?);
         let mut load = load(cluster, backlog)?;
         let deadline = self.began + TIMEOUT;
-        let (mut accepted, mut during) = (None, Vec::new());
+        let mut accepted = None;
+        let mut during = Vec::new();
         loop {
             sleep(LOOK).await;
             ensure!(Instant::now() < deadline, "the backlog does not pass");
@@ -209,7 +212,8 @@ impl Watch {
 
     /// Prints the current state. Returns the backlog's CPU seconds per minute since the last line.
     async fn line(&mut self, cluster: &Cluster, phase: &str) -> anyhow::Result<f64> {
-        let (now, used) = (Instant::now(), self.used()?);
+        let now = Instant::now();
+        let used = self.used()?;
         let (then, before) = std::mem::replace(&mut self.last, (now, used.clone()));
         let minutes = (now - then).as_secs_f64() / 60.0;
         let spent = |name: &str| {

@@ -20,7 +20,8 @@ async fn own_lanes_spread_mail_over_all_workers() -> anyhow::Result<()> {
         config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 2)];
     });
     let mut cluster = setup.start_with(0).await?;
-    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
     let recipient = |number| format!("customer{number}@gmail.example");
     let urgent = (0..FEW).map(|number| letter(&recipient(number)));
     let campaign = (FEW..2 * FEW).map(|number| bulk(&recipient(number)));
@@ -57,7 +58,8 @@ async fn deferred_mail_waits_in_own_lanes() -> anyhow::Result<()> {
         config.delivery.retry_delays = vec!["1h".into()];
     });
     let cluster = setup.start_with(1).await?;
-    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
     let mut sent = Vec::new();
     let letters = (0..FEW).map(|number| letter(&format!("defer+{number}@gmail.example")));
     submit_all(&api, letters, |answer| sent.push(answer)).await?;
@@ -111,7 +113,8 @@ async fn adding_own_lanes_keeps_queued_mail() -> anyhow::Result<()> {
     cluster.stack()?.start_worker("worker-2")?;
     cluster.shared_out(&["worker-2"], PATIENCE).await?;
 
-    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
     api.cancel_new(&planned.message_id).await?;
     api.has_event(&planned.message_id, EventKind::Cancelled).await?;
     sent.push(planned);

@@ -21,7 +21,8 @@ const REDIS_BYTES: &str = "local sum = 0 \
 async fn a_delivered_message_leaves_little() -> anyhow::Result<()> {
     let mut cluster =
         Setup::new(PROGRAM).with_cluster_lanes().removing_events().start_with(1).await?;
-    let (api, redis) = (cluster.api(0)?, cluster.stack()?.redis().url.clone());
+    let api = cluster.api(0)?;
+    let redis = cluster.stack()?.redis().url.clone();
     let nats = cluster.nats_url()?;
     // On a busy machine, a round may have too few events in each batch.
     let mut sent = 0;

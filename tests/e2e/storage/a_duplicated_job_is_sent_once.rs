@@ -174,7 +174,8 @@ impl PulledJob {
     async fn schedule(&self) -> anyhow::Result<()> {
         let job = api::decode_job(self.payload.clone())?.id;
         let at = SystemClock.now().checked_add(NEVER)?;
-        let (publisher, payload) = (self.queue.publisher(), self.payload.clone());
+        let publisher = self.queue.publisher();
+        let payload = self.payload.clone();
         let stored = publisher.schedule(CLASS, &self.domain, job, at, payload, Batching::Single);
         Ok(stored.await?)
     }
@@ -203,14 +204,16 @@ impl PulledJob {
     /// Makes its schedule due now.
     async fn fire_schedule(&self) -> anyhow::Result<()> {
         let job = api::decode_job(self.payload.clone())?.id;
-        let (publisher, now) = (self.queue.publisher(), SystemClock.now());
+        let publisher = self.queue.publisher();
+        let now = SystemClock.now();
         let hastening = publisher.hasten(CLASS, &self.domain, job, now, Instant::now());
         Ok(hastening.await?)
     }
 
     /// Stores it as a job that no worker has had.
     async fn store_as_new(&self) -> anyhow::Result<()> {
-        let (publisher, payload) = (self.queue.publisher(), self.payload.clone());
+        let publisher = self.queue.publisher();
+        let payload = self.payload.clone();
         let stored = publisher.ready(&self.lane, CLASS, &self.domain, JobId::fresh(), payload);
         Ok(stored.await?)
     }
@@ -272,11 +275,13 @@ async fn a_job_in_two_lanes_is_sent_once() -> anyhow::Result<()> {
     }
     cluster.shared_out(&workers, PATIENCE).await?;
     tokio::time::sleep(WARM_UP).await;
-    let (publisher, domain) = (queue.publisher(), "gmail.example".parse::<Domain>()?);
+    let publisher = queue.publisher();
+    let domain = "gmail.example".parse::<Domain>()?;
     let own = queue.lanes().lane(&domain, JobId::fresh());
     let overflow = queue.lanes().overflow(&api::decode_job(payloads[0].clone())?.tenant);
     let stored = payloads.iter().map(|payload| async {
-        let (first, again) = (payload.clone(), payload.clone());
+        let first = payload.clone();
+        let again = payload.clone();
         tokio::try_join!(
             publisher.ready(overflow, CLASS, &domain, JobId::fresh(), first),
             publisher.ready_again(own, CLASS, &domain, JobId::fresh(), again),
@@ -389,7 +394,8 @@ async fn duplicate(url: &str) -> anyhow::Result<()> {
     let queue = Queue::connect(broker::settings(url)).await?;
     let (lane, domain, job) = the_job(&queue).await?;
     for _ in 1..DUPLICATES {
-        let (id, payload) = (JobId::fresh(), job.payload.clone());
+        let id = JobId::fresh();
+        let payload = job.payload.clone();
         queue.publisher().ready(&lane, CLASS, &domain, id, payload).await?;
     }
     job.lease.release().await;

@@ -23,14 +23,17 @@ async fn a_large_backlog_has_a_calendar() -> anyhow::Result<()> {
     let cluster = setup.start_with(0).await?;
     let url = cluster.nats_url()?;
     let queue = Queue::connect(Settings { hashed_lanes: 1, ..broker::settings(url) }).await?;
-    let (publisher, domain) = (queue.publisher(), "gmail.example".parse::<Domain>()?);
+    let publisher = queue.publisher();
+    let domain = "gmail.example".parse::<Domain>()?;
     let lane = queue.lanes().lane(&domain, JobId::fresh());
     let after = |seconds| SystemClock.now() + Duration::from_secs(seconds);
     let schedule = |job, text: &str, due: Due, batching| {
         publisher.schedule(CLASS, &domain, job, due, Bytes::from(text.to_owned()), batching)
     };
     let due = async |text: &'static str| publisher.count_selected(&|job| job == text).await;
-    let (now, later, filler) = (Due::from(after(0)), Due::from(after(3600)), "x".repeat(500 << 10));
+    let now = Due::from(after(0));
+    let later = Due::from(after(3600));
+    let filler = "x".repeat(500 << 10);
     for _ in 0..30 {
         schedule(JobId::fresh(), &filler, later, Batching::Single).await?;
     }

@@ -18,7 +18,8 @@ const CLASS: Class = Class::Bulk;
 async fn a_recall_moves_each_job_once() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
-    let (publisher, domain) = (queue.publisher(), "gmail.example".parse::<Domain>()?);
+    let publisher = queue.publisher();
+    let domain = "gmail.example".parse::<Domain>()?;
     let lane = queue.lanes().lane(&domain, JobId::fresh());
     let own = Waitlist::new(Tag::of(&"google"), &"acme".parse()?);
     let other = Waitlist::new(Tag::of(&"google"), &"globex".parse()?);

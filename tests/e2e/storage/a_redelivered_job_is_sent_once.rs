@@ -64,7 +64,8 @@ impl Worker {
 
     /// The jobs that are available now, each with its payload and lease.
     async fn pull(&self) -> anyhow::Result<Vec<(Bytes, JobLease)>> {
-        let (lane, stage) = (&self.lane, Stage::Ready);
+        let lane = &self.lane;
+        let stage = Stage::Ready;
         let puller = self.queue.puller(lane, CLASS, stage, &self.leases);
         let messages: Vec<PulledMessage> =
             puller.pull(JOBS, usize::MAX).await?.try_collect().await?;
@@ -215,7 +216,8 @@ async fn one_sends_it(
         config.delivery.limits.connections = CONNECTIONS;
     });
     let mut cluster = setup.start_with(WORKERS).await?;
-    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
     let mut events = api.events().await?;
     let letters = (0..MESSAGES).map(|number| letter(&format!("customer{number}@gmail.example")));
     submit_all(&api, letters, |answer| books.accepted(answer)).await?;

@@ -20,7 +20,8 @@ const ACK_WAIT: Duration = Duration::from_secs(3);
 #[tokio::test]
 async fn an_expired_job_lease_stays_invalid() -> anyhow::Result<()> {
     let (cluster, queue) = start(ACK_WAIT).await?;
-    let (class, domain) = (Class::Bulk, "gmail.example".parse::<Domain>()?);
+    let class = Class::Bulk;
+    let domain = "gmail.example".parse::<Domain>()?;
     let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
     let payload = Bytes::from_static(b"a job");
     let publisher = queue.publisher();
@@ -47,9 +48,11 @@ async fn an_expired_job_lease_stays_invalid() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_late_job_lease_is_waited_for() -> anyhow::Result<()> {
     let (cluster, queue) = start(Duration::from_secs(18)).await?;
-    let (class, domain) = (Class::Bulk, "gmail.example".parse::<Domain>()?);
+    let class = Class::Bulk;
+    let domain = "gmail.example".parse::<Domain>()?;
     let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
-    let (publisher, payload) = (queue.publisher(), Bytes::from_static(b"a job"));
+    let publisher = queue.publisher();
+    let payload = Bytes::from_static(b"a job");
     publisher.ready(&lane, class, &domain, JobId::fresh(), payload).await?;
 
     let (leases, heartbeat) = queue.job_leases();
@@ -74,7 +77,8 @@ async fn a_silent_stream_delays_no_other_renewal() -> anyhow::Result<()> {
     let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
     let (leases, heartbeat) = queue.job_leases();
     let lease_in = async |class| {
-        let (publisher, payload) = (queue.publisher(), Bytes::from_static(b"a job"));
+        let publisher = queue.publisher();
+        let payload = Bytes::from_static(b"a job");
         let stored = publisher.ready(&lane, class, &domain, JobId::fresh(), payload);
         stored.await?;
         pull(&queue.puller(&lane, class, Stage::Ready, &leases)).await

@@ -112,11 +112,13 @@ async fn a_job_released_twice_is_stored_twice() -> anyhow::Result<()> {
 /// Returns a puller whose next message is a batch of two jobs. Its job leases last `ACK_WAIT`.
 async fn before_a_batch(url: &str) -> anyhow::Result<Puller> {
     let queue = Queue::connect(Settings { ack_wait: ACK_WAIT, ..broker::settings(url) }).await?;
-    let (class, domain) = (Class::Transactional, "gmail.example".parse()?);
+    let class = Class::Transactional;
+    let domain = "gmail.example".parse()?;
     let lane = queue.lanes().lane(&domain, JobId::fresh());
     let publisher = queue.publisher();
     let stored = ["by itself", "with another", "the other"].map(|payload| {
-        let (job, payload) = (JobId::fresh(), Bytes::from_static(payload.as_bytes()));
+        let job = JobId::fresh();
+        let payload = Bytes::from_static(payload.as_bytes());
         publisher.ready(lane, class, &domain, job, payload)
     });
     try_join_all(stored).await?;

@@ -97,8 +97,10 @@ async fn a_watch_that_fails_ends_the_services() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_leader_renews_a_lease_that_the_server_has_lost() -> anyhow::Result<()> {
     let (cluster, queue) = empty_queue().await?;
-    let (watches, tasks) = (Tasks::new(Shutdown::default()), Tasks::new(Shutdown::default()));
-    let (records, bucket) = (records_in(&queue, &watches), queue.bucket(BucketName::Leaders));
+    let watches = Tasks::new(Shutdown::default());
+    let tasks = Tasks::new(Shutdown::default());
+    let records = records_in(&queue, &watches);
+    let bucket = queue.bucket(BucketName::Leaders);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let leader = Leader::start(&records, "test", &clock, &tasks).await;
     timeout(PATIENCE, leader.during(async {})).await.context("nobody leads")?;
@@ -133,9 +135,10 @@ async fn concurrent_updates_lose_none() -> anyhow::Result<()> {
 #[tokio::test]
 async fn no_write_replaces_an_unreadable_record() -> anyhow::Result<()> {
     let (cluster, queue) = empty_queue().await?;
-    let (bucket, tasks) = (queue.bucket(Count::BUCKET), Tasks::new(Shutdown::default()));
-    let (current, behind) =
-        (records_in(&queue, &tasks).follow::<Count>().await, Records::read_once(&queue).await);
+    let bucket = queue.bucket(Count::BUCKET);
+    let tasks = Tasks::new(Shutdown::default());
+    let current = records_in(&queue, &tasks).follow::<Count>().await;
+    let behind = Records::read_once(&queue).await;
     for key in ["update", "set", "put"] {
         let revision = bucket.put(key, "newer".into(), None).await?;
         eventually("the record is heard of", PATIENCE, async || Ok(current.get(key))).await?;

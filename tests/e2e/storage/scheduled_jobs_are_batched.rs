@@ -113,7 +113,8 @@ async fn each_job_of_a_batch_is_found_and_comes_once() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
     let queue = Queue::connect(broker::settings(&url)).await?;
-    let (publisher, domain) = (queue.publisher(), DOMAIN.parse::<Domain>()?);
+    let publisher = queue.publisher();
+    let domain = DOMAIN.parse::<Domain>()?;
     let class = Class::Bulk;
     let at = after(SignedDuration::from_secs(20))?;
     let given: Vec<(JobId, Bytes)> = (0..MESSAGES)
@@ -135,7 +136,9 @@ async fn each_job_of_a_batch_is_found_and_comes_once() -> anyhow::Result<()> {
     let (leases, _) = queue.job_leases();
     let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
     let puller = queue.puller(&lane, class, Stage::Deferred, &leases);
-    let (mut came, mut repeated, mut is_repeated) = (HashSet::new(), 0, false);
+    let mut came = HashSet::new();
+    let mut repeated = 0;
+    let mut is_repeated = false;
     // The last pull brings nothing.
     loop {
         let pulled: Vec<PulledMessage> = puller.pull(250, usize::MAX).await?.try_collect().await?;
@@ -175,7 +178,8 @@ async fn each_job_of_a_batch_is_found_and_comes_once() -> anyhow::Result<()> {
 async fn one_of_a_thousand_batches_is_found() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
-    let (publisher, domain) = (queue.publisher(), DOMAIN.parse::<Domain>()?);
+    let publisher = queue.publisher();
+    let domain = DOMAIN.parse::<Domain>()?;
     let soon = after(SignedDuration::from_secs(3600))?;
     // Neighbours are due together, and far from the others.
     let given: Vec<(JobId, Timestamp)> = (0..2 * BATCHES)
@@ -185,7 +189,8 @@ async fn one_of_a_thousand_batches_is_found() -> anyhow::Result<()> {
         })
         .collect::<anyhow::Result<_>>()?;
     let schedule = |(job, at): &(JobId, Timestamp)| {
-        let (payload, sharing) = (job.to_string().into(), Batching::Allowed);
+        let payload = job.to_string().into();
+        let sharing = Batching::Allowed;
         publisher.schedule(Class::Bulk, &domain, *job, *at, payload, sharing)
     };
     try_join_all(given.iter().map(schedule)).await?;
@@ -207,10 +212,12 @@ async fn a_late_batch_is_not_stored_again() -> anyhow::Result<()> {
         Setup::new(PROGRAM).with_cluster_lanes().saying_anything().start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
     let queue = Queue::connect(broker::settings(&url)).await?;
-    let (publisher, domain) = (queue.publisher(), DOMAIN.parse::<Domain>()?);
+    let publisher = queue.publisher();
+    let domain = DOMAIN.parse::<Domain>()?;
     let at = after(SignedDuration::from_secs(3600))?;
     let schedule = |job: JobId| {
-        let (payload, sharing) = (job.to_string().into(), Batching::Allowed);
+        let payload = job.to_string().into();
+        let sharing = Batching::Allowed;
         publisher.schedule(Class::Bulk, &domain, job, at, payload, sharing)
     };
     let jobs = || (0..TOGETHER).map(|_| JobId::fresh());
@@ -245,10 +252,12 @@ async fn a_batch_survives_a_lost_acknowledgement() -> anyhow::Result<()> {
     let wire = Wire::to(port.parse()?).await?;
     let through = format!("nats://127.0.0.1:{}", wire.port());
     let queue = Queue::connect(broker::settings(&through)).await?;
-    let (publisher, domain) = (queue.publisher(), DOMAIN.parse::<Domain>()?);
+    let publisher = queue.publisher();
+    let domain = DOMAIN.parse::<Domain>()?;
     let at = after(SignedDuration::try_from(STORED + AWAY + STORED)?)?;
     let schedule = |job: &JobId| {
-        let (payload, sharing) = (job.to_string().into(), Batching::Allowed);
+        let payload = job.to_string().into();
+        let sharing = Batching::Allowed;
         publisher.schedule(Class::Bulk, &domain, *job, at, payload, sharing)
     };
     let mut jobs: Vec<JobId> = (0..2 * TOGETHER).map(|_| JobId::fresh()).collect();
@@ -291,7 +300,8 @@ async fn a_partial_batch_does_not_count_as_stored() -> anyhow::Result<()> {
         ..broker::settings(&url)
     })
     .await?;
-    let (publisher, domain) = (queue.publisher(), DOMAIN.parse::<Domain>()?);
+    let publisher = queue.publisher();
+    let domain = DOMAIN.parse::<Domain>()?;
     let at = after(SignedDuration::try_from(AWAY)?)?;
     let jobs: Vec<JobId> = (0..TOGETHER).map(|_| JobId::fresh()).collect();
     let schedule = |job: &JobId| {

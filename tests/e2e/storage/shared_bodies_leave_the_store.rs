@@ -35,7 +35,8 @@ const SHARE_IS_FULL: &str = "tenant's share of the storage is full, refusing its
 async fn more_mail_than_the_store_holds_passes_through() -> anyhow::Result<()> {
     let (count, size, store) = sized((14, MIB * 5 / 4, SMALL_STORE), (200, 5 * MIB, 600_000_000));
     let cluster = setup(store).allowing(SHARE_IS_FULL).start_with(1).await?;
-    let (api, content) = (cluster.api(0)?, message_of(size));
+    let api = cluster.api(0)?;
+    let content = message_of(size);
     let mut ticks = tokio::time::interval(Duration::from_millis(sized(1, 1000)));
     for number in 0..count {
         ticks.tick().await;
@@ -66,7 +67,8 @@ async fn a_deferred_recipient_gets_the_body_after_a_restart() -> anyhow::Result<
         config.mailsim.providers.push(busy);
     });
     let mut cluster = setup.start_with(1).await?;
-    let (api, content) = (cluster.api(0)?, message_of(NEWSLETTER));
+    let api = cluster.api(0)?;
+    let content = message_of(NEWSLETTER);
     let readers = (1..READERS).map(|number| format!("reader{number}@gmail.example"));
     let request = SubmitRequest {
         recipients: ["bob@busy.example".to_owned()].into_iter().chain(readers).collect(),
@@ -82,7 +84,8 @@ async fn a_deferred_recipient_gets_the_body_after_a_restart() -> anyhow::Result<
     let queue = connect(&cluster).await?;
     queue.bodies().await?.remove_expired(SystemClock.now()).await?;
     assert_eq!(parts(&cluster).await?, 1);
-    let (publisher, class) = (queue.publisher(), Class::Transactional);
+    let publisher = queue.publisher();
+    let class = Class::Transactional;
     let to: Domain = "busy.example".parse()?;
     let job: JobId = sent.recipients[0].job_id.parse()?;
     let schedule = publisher.pending_schedule(class, &to, job).await?;
@@ -109,7 +112,8 @@ async fn a_deferred_recipient_gets_the_body_after_a_restart() -> anyhow::Result<
 async fn a_tenant_cannot_fill_the_store() -> anyhow::Result<()> {
     let setup = setup(SMALL_STORE).tenant("rival").allowing(SHARE_IS_FULL);
     let cluster = setup.start_with(1).await?;
-    let (api, content) = (cluster.api(0)?, message_of(MIB));
+    let api = cluster.api(0)?;
+    let content = message_of(MIB);
     let scheduled = SubmitRequest {
         send_at: Some(api::timestamp_to_wire(SystemClock.now() + HOUR)),
         ..raw("ann@gmail.example", content.clone())
@@ -142,7 +146,8 @@ async fn a_tenant_cannot_fill_the_store() -> anyhow::Result<()> {
 async fn a_body_without_jobs_leaves_after_its_expiry() -> anyhow::Result<()> {
     let cluster = setup(SMALL_STORE).start_with(0).await?;
     let bodies = connect(&cluster).await?.bodies().await?;
-    let (tenant, expires_at) = ("acme".parse()?, "2100-01-01T23:30:00Z".parse()?);
+    let tenant = "acme".parse()?;
+    let expires_at = "2100-01-01T23:30:00Z".parse()?;
     let name = bodies.put(&tenant, expires_at, &"left by a crash".into()).await?;
     for (hours, is_kept) in [(-24, true), (0, true), (1, true), (2, false)] {
         bodies.remove_expired(expires_at + HOUR * hours).await?;

@@ -174,7 +174,8 @@ fn assert_first_decides(results: Vec<SubmitResult>) {
     assert!(!first.replayed && again.replayed, "{outcomes:?}");
     assert_eq!(ids(first), ids(again));
     assert_eq!(other.reason, "IDEMPOTENCY_KEY_REUSED");
-    let (field, remedy) = ("idempotency_key: ", "use a new key");
+    let field = "idempotency_key: ";
+    let remedy = "use a new key";
     let detail = &other.detail;
     assert!(detail.starts_with(field) && detail.contains(remedy), "{detail}");
 }

@@ -31,7 +31,8 @@ const GAP: Duration = Duration::from_millis(30);
 #[tokio::test]
 async fn a_cursor_moves_on_without_events() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).with_cluster_lanes().tenant("quiet").start_with(0).await?;
-    let (busy, quiet) = (cluster.api(0)?, cluster.api(1)?);
+    let busy = cluster.api(0)?;
+    let quiet = cluster.api(1)?;
     let mut watched = quiet.messages().watch(WatchRequest::default()).await?;
     let goes_on = async {
         loop {
@@ -77,7 +78,8 @@ async fn an_expired_cursor_is_refused() -> anyhow::Result<()> {
         .allowing("call failed, queue unavailable")
         .removing_events();
     let cluster = setup.start_with(0).await?;
-    let (api, verbs) = (cluster.api(0)?, cluster.verbs()?);
+    let api = cluster.api(0)?;
+    let verbs = cluster.verbs()?;
     let mut events = api.messages().watch(WatchRequest::default()).await?;
     api.submit(letter("ann@gmail.example")).await?;
     let seen = events.get_mut().next().await.context("no event")??;

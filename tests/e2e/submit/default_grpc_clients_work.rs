@@ -79,7 +79,8 @@ async fn reads_all_pages(api: &Api) -> anyhow::Result<()> {
     let sent =
         api.submit(SubmitRequest { recipients: recipients.collect(), tags, ..letter("") }).await?;
     tests::eventually("all are known", tests::PATIENCE, async || {
-        let (mut jobs, mut page_token) = (0, String::new());
+        let mut jobs = 0;
+        let mut page_token = String::new();
         loop {
             let request =
                 GetRequest { id: sent.message_id.clone(), page_token, ..GetRequest::default() };

@@ -129,7 +129,8 @@ async fn ended_mail_is_not_cancelled() -> anyhow::Result<()> {
 #[tokio::test]
 async fn another_tenant_cancels_nothing() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).tenant("globex").start_with(1).await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     let send_at = after(AHEAD)?;
     let sent = acme.submit(scheduled("ann@gmail.example", send_at)).await?;
     eventually("its own tenant finds it", PATIENCE, async || {

@@ -28,7 +28,8 @@ async fn no_client_exhausts_memory() -> anyhow::Result<()> {
     let (attacked, control) = setup.start_pair(0).await?;
     let time = Duration::from_secs(number("POSTRIDER_TEST_ASSAULT").unwrap_or(SHORT));
     let assault = Assault::begin(&attacked.url()?, attacked.key(0)?, CONNECTIONS)?;
-    let (other, undisturbed) = (attacked.api(1)?, control.api(1)?);
+    let other = attacked.api(1)?;
+    let undisturbed = control.api(1)?;
     let (waited, usual) = tokio::try_join!(latency(&other, time), latency(&undisturbed, time))?;
     drop(assault);
     let peak = peak(&attacked)?;
@@ -58,7 +59,9 @@ async fn long_lists_and_smtp_do_not_exhaust_memory() -> anyhow::Result<()> {
         });
     let cluster = setup.start_with(0).await?;
     let time = Duration::from_secs(number("POSTRIDER_TEST_ASSAULT").unwrap_or(SHORT));
-    let (url, key, smtp) = (cluster.url()?, cluster.key(0)?, cluster.smtp_by(ListenerTls::None)?);
+    let url = cluster.url()?;
+    let key = cluster.key(0)?;
+    let smtp = cluster.smtp_by(ListenerTls::None)?;
     let assault = Assault::begin_with_lists(&url, key, CONNECTIONS, smtp)?;
     let waited = latency(&cluster.api(1)?, time).await?;
     drop(assault);
@@ -88,7 +91,8 @@ async fn http_clients_do_not_exhaust_memory() -> anyhow::Result<()> {
 
 /// The p95 latency of small calls, in seconds.
 async fn latency(api: &Api, time: Duration) -> anyhow::Result<f64> {
-    let (began, mut took) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut took = Vec::new();
     while began.elapsed() < time {
         let asked = Instant::now();
         api.submit(letter("ann@gmail.example")).await?;

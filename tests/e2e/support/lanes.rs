@@ -10,7 +10,8 @@ const LANES: u32 = 4;
 /// `count` provider names `{stem}{number}` whose domains share a lane with the provider `other`,
 /// with the default number of lanes.
 pub(crate) fn beside(other: &str, stem: &str, count: usize) -> anyhow::Result<Vec<String>> {
-    let (lanes, job) = (LaneMap::new(LANES, &[]), JobId::fresh());
+    let lanes = LaneMap::new(LANES, &[]);
+    let job = JobId::fresh();
     let lane_of = |name: &str| {
         let domain: Domain = format!("{name}.example").parse().context("no domain")?;
         anyhow::Ok(lanes.lane(&domain, job).clone())

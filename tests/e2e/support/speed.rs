@@ -34,7 +34,8 @@ pub(crate) async fn rate(
     messages: usize,
     to: &str,
 ) -> anyhow::Result<f64> {
-    let (mut arrivals, began) = (cluster.arrivals()?, SystemClock.now());
+    let mut arrivals = cluster.arrivals()?;
+    let began = SystemClock.now();
     let count = messages.to_string();
     let load = ["load", "--messages", &count, "--to", to];
     let verbs = cluster.verbs_of(tenant)?;
@@ -116,13 +117,16 @@ pub(crate) async fn transits(
     name: &str,
     gap: Duration,
 ) -> anyhow::Result<Vec<Transit>> {
-    let (api, mut arrivals) = (cluster.api(tenant)?, cluster.arrivals()?);
-    let (began, count) = (Instant::now(), requests.len());
+    let api = cluster.api(tenant)?;
+    let mut arrivals = cluster.arrivals()?;
+    let began = Instant::now();
+    let count = requests.len();
     let calls = (0..).zip(requests).map(|(number, request)| {
         let api = &api;
         async move {
             tokio::time::sleep_until(began + gap * number).await;
-            let (recipient, called) = (request.recipients[0].clone(), SystemClock.now());
+            let recipient = request.recipients[0].clone();
+            let called = SystemClock.now();
             api.submit(request).await.context("submit")?;
             anyhow::Ok((recipient, called, SystemClock.now()))
         }

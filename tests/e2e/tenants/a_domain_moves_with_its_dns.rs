@@ -27,7 +27,8 @@ async fn a_domain_moves_with_its_dns() -> anyhow::Result<()> {
     let setup = setup.allowing("sending domain degraded, its DNS records need attention");
     let mut cluster = setup.start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
-    let (acme, globex) = (cluster.verbs_of(0)?, cluster.verbs_of(1)?);
+    let acme = cluster.verbs_of(0)?;
+    let globex = cluster.verbs_of(1)?;
     publish(&mut cluster, &[S1])?;
 
     // A published selector proves nothing without its key.

@@ -20,7 +20,8 @@ const PATIENT: &str = "patient@gmail.example";
 async fn a_removed_tenant_leaves_nothing() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).administered().start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
-    let (admin, other) = (cluster.verbs_with(ADMIN_KEY)?, cluster.verbs()?);
+    let admin = cluster.verbs_with(ADMIN_KEY)?;
+    let other = cluster.verbs()?;
     run(&other, "suppression add kept@gmail.example").await?;
 
     let (old, verbs) = add_shop(&mut cluster, &admin).await?;

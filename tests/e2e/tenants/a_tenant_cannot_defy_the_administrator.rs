@@ -26,7 +26,8 @@ const RACES: usize = 12;
 #[tokio::test]
 async fn a_tenant_cannot_defy_the_administrator() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).administered().start_with(0).await?;
-    let (admin, verbs) = (cluster.admin()?, cluster.verbs_with(ADMIN_KEY)?);
+    let admin = cluster.admin()?;
+    let verbs = cluster.verbs_with(ADMIN_KEY)?;
     run(&verbs, "tenant add shop").await?;
     let secret = create_key(&admin, "first").await?;
     let tenant = cluster.anonymous()?.with_key(&secret)?;
@@ -85,7 +86,8 @@ async fn the_administrator_wins(admin: &Api, tenant: &Api, name: &str) -> anyhow
     let revoke = RevokeKeyRequest { tenant: "shop".into(), name: name.into(), revision: 0 };
     let hostile = (0..4).map(|_| async {
         loop {
-            let (mut operations, mut keys) = (tenant.operations(), tenant.admin());
+            let mut operations = tenant.operations();
+            let mut keys = tenant.admin();
             let _ =
                 join(operations.suspend(suspend.clone()), keys.change_key(change.clone())).await;
         }

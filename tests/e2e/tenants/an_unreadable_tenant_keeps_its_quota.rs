@@ -15,7 +15,8 @@ async fn an_unreadable_tenant_keeps_its_quota() -> anyhow::Result<()> {
     let setup =
         Setup::new(PROGRAM).tenant("globex").administered().allowing("record cannot be read");
     let cluster = setup.start_with(0).await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     cluster.administer("tenant quota acme --messages-per-day 1").await?;
     let client = async_nats::connect(cluster.nats_url()?).await?;
     let directory = async_nats::jetstream::new(client).get_key_value("directory").await?;

@@ -11,7 +11,8 @@ use crate::PROGRAM;
 #[tokio::test]
 async fn another_tenants_message_is_not_found() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).tenant("globex").start_with(1).await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     let sent = acme.submit(letter("ann@gmail.example")).await?;
     let ids = [&sent.message_id, &sent.recipients[0].job_id];
     for id in ids {
@@ -29,7 +30,8 @@ async fn another_tenants_message_is_not_found() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_watcher_sees_its_own_tenants_events_alone() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).tenant("globex").start_with(1).await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     // Acme's events are recorded first, so a watcher that saw them would see them first.
     acme.submit(letter("ann@gmail.example")).await?;
     let mut watched = acme.events().await?.take(2);
@@ -50,7 +52,8 @@ async fn a_watcher_sees_its_own_tenants_events_alone() -> anyhow::Result<()> {
 #[tokio::test]
 async fn cancelling_unknown_ids_is_limited() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).tenant("globex").start_with(0).await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     let old = |number| CancelRequest {
         id: format!("01900000-0000-7000-8000-{number:012x}"),
         tenant: String::new(),

@@ -35,7 +35,8 @@ async fn content_is_kept_by_choice() -> anyhow::Result<()> {
     cluster.administer(&apply).await?;
     assert_eq!(cluster.administer(&apply).await?, "nothing to change\n");
     cluster.administer("tenant content globex on").await?;
-    let (acme, globex) = (reader(&cluster, "acme").await?, reader(&cluster, "globex").await?);
+    let acme = reader(&cluster, "acme").await?;
+    let globex = reader(&cluster, "globex").await?;
 
     let id = an_invoice_has_its_parts(&cluster, &acme).await?;
     let rows = cluster.postgres()?.query("SELECT count(*) FROM content");

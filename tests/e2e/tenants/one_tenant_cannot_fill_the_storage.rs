@@ -20,7 +20,8 @@ async fn one_tenant_cannot_fill_the_storage() -> anyhow::Result<()> {
         )
         .configured(|config| config.nats.event_bytes = "2MiB".into());
     let cluster = setup.start_with(0).await?;
-    let (greedy, other) = (cluster.api(0)?, cluster.api(1)?);
+    let greedy = cluster.api(0)?;
+    let other = cluster.api(1)?;
     let large = || letter_of(LETTER, "ann@gmail.example");
 
     // A count takes some seconds, in which so small a storage could be filled.

@@ -26,7 +26,8 @@ async fn sending_domains_pass_authentication() -> anyhow::Result<()> {
         .allowing("sending domain degraded, its DNS records need attention")
         .allowing("mail waits: the server refuses this sender, not the recipient");
     let mut cluster = setup.start_with(1).await?;
-    let (acme, globex) = (cluster.verbs_of(0)?, cluster.verbs_of(1)?);
+    let acme = cluster.verbs_of(0)?;
+    let globex = cluster.verbs_of(1)?;
     let zone = cluster.stack()?.zone_file();
 
     // Without a domain mail is accepted with a warning; once there is one, it has to be verified.

@@ -50,7 +50,8 @@ const TABLE: [(&str, [Code; 5]); 20] = [
 async fn tenants_are_isolated() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).tenant("globex").administered();
     let cluster = setup.start_with(0).await?;
-    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let acme = cluster.api(0)?;
+    let globex = cluster.api(1)?;
     let admin = cluster.admin()?;
     acme.admin().create_key(key("reader", Scope::Read, READER)).await?;
     let reader = cluster.anonymous()?.with_key(READER)?;
@@ -86,8 +87,10 @@ fn every_method_is_in_the_table() {
 
 #[allow(clippy::too_many_lines, reason = "one arm for each method")]
 async fn call(api: &Api, method: &str, tenant: &str) -> Result<(), Status> {
-    let (mut admin, tenant) = (api.admin(), tenant.to_owned());
-    let (name, revision) = ("shop.example".to_owned(), 0);
+    let mut admin = api.admin();
+    let tenant = tenant.to_owned();
+    let name = "shop.example".to_owned();
+    let revision = 0;
     let website = key("website", Scope::Send, WEBSITE);
     match method {
         "AddDomain" => admin

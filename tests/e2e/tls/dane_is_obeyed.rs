@@ -120,11 +120,15 @@ async fn publish(world: &mut World, rows: Vec<Row<'_>>) -> anyhow::Result<Cases>
 
 /// What DANE-EE and unusable records accept, and what an attacker can show instead.
 async fn keys(world: &mut World, private: &Authority) -> anyhow::Result<Cases> {
-    let (odd, old) = (private.issue_until("nobody.example", 2020)?, Identity::of_version_1()?);
-    let (authority, stolen) = (private.itself()?, odd.stolen()?);
-    let (key, old_key, unusable) = (odd.tlsa(3, 0), old.tlsa(3, 0), odd.tlsa(1, 0));
-    let (authoritys_key, other) =
-        (authority.tlsa(3, 0), world.public.issue("mx.other.signed.example")?);
+    let odd = private.issue_until("nobody.example", 2020)?;
+    let old = Identity::of_version_1()?;
+    let authority = private.itself()?;
+    let stolen = odd.stolen()?;
+    let key = odd.tlsa(3, 0);
+    let old_key = old.tlsa(3, 0);
+    let unusable = odd.tlsa(1, 0);
+    let authoritys_key = authority.tlsa(3, 0);
+    let other = world.public.issue("mx.other.signed.example")?;
     #[rustfmt::skip]
     let rows: Vec<Row<'_>> = vec![
         ("ee",                Some(odd.clone()),         &key,            BY_DANE),
@@ -158,7 +162,8 @@ async fn issuers(world: &mut World, private: &Authority) -> anyhow::Result<Cases
         .issue("mx.ta.signed.example mx.ta-itself.signed.example ta-domain.signed.example")?;
     let late = private.issue_until("mx.ta-expired.signed.example", 2020)?;
     let public = world.public.issue("mx.ta-public.signed.example")?;
-    let (issuer, itself) = (good.tlsa(2, 1), good.tlsa(2, 0));
+    let issuer = good.tlsa(2, 1);
+    let itself = good.tlsa(2, 0);
     #[rustfmt::skip]
     let rows: Vec<Row<'_>> = vec![
         ("ta",         Some(good.clone()), &issuer, BY_DANE),
@@ -181,9 +186,11 @@ async fn issuers(world: &mut World, private: &Authority) -> anyhow::Result<Cases
 /// Where the TLSA records are, if names are aliases or wildcards.
 async fn aliases(world: &mut World, private: &Authority, zone: &str) -> anyhow::Result<Cases> {
     let identity = private.issue("nobody.example")?;
-    let (right, wrong) = (identity.tlsa(3, 0), identity.tlsa(3, 1));
-    let (target, bare, outside) =
-        (format!("target.{zone}"), format!("bare.{zone}"), format!("{zone}.plain.example"));
+    let right = identity.tlsa(3, 0);
+    let wrong = identity.tlsa(3, 1);
+    let target = format!("target.{zone}");
+    let bare = format!("bare.{zone}");
+    let outside = format!("{zone}.plain.example");
     for host in [&target, &bare, &outside, &format!("*.wild.{zone}"), &format!("mx.shared.{zone}")]
     {
         world.exchanger(host, Some(&identity)).await?;
@@ -228,11 +235,13 @@ async fn attacks(world: &mut World, private: &Authority, zone: &str) -> anyhow::
         ["fail", "drop", "strip", "forge", "deny", "unsigned", "damaged", "mx", "no-mx", "address"];
     let hosts = table.map(|name| format!("mx.{name}.{zone}"));
     let identity = world.public.issue(&hosts.join(" "))?;
-    let (real, thief) = (private.issue("nobody.example")?.tlsa(3, 0), format!("thief.{zone}"));
+    let real = private.issue("nobody.example")?.tlsa(3, 0);
+    let thief = format!("thief.{zone}");
     let address = world.exchanger(&thief, Some(&identity)).await?;
     let mut cases = Cases::new();
     for (name, host) in table.into_iter().zip(hosts) {
-        let (domain, tlsa) = (format!("{name}.{zone}"), format!("{} TLSA", world.tlsa_name(&host)));
+        let domain = format!("{name}.{zone}");
+        let tlsa = format!("{} TLSA", world.tlsa_name(&host));
         world.publish(&domain, &format!("MX 10 {host}."));
         world.publish(&domain, &format!("A {address}"));
         world.publish(&host, &format!("A {address}"));
@@ -289,7 +298,8 @@ async fn zones(world: &mut World, private: &Authority) -> anyhow::Result<Cases> 
 
 /// The mail for a signed domain bounces only if the answers with and without signatures agree.
 fn denials(world: &mut World) -> Cases {
-    let (gone, exchanger) = ("nothing.plain.example", "10 mx.ee.signed.example.");
+    let gone = "nothing.plain.example";
+    let exchanger = "10 mx.ee.signed.example.";
     #[rustfmt::skip]
     let rows = [
         ("erased", "MX",       Attack::Replay(gone.into()),     "Deferred .. DNSSEC validation failed"),
@@ -331,8 +341,8 @@ async fn other_policies(world: &mut World, private: &Authority) -> anyhow::Resul
         ("b.required", "selfmade", "Deferred [required] .. not trusted"),
         ("c.required", "other", "Deferred [required] .. matches no TLSA record"),
     ] {
-        let (domain, host) =
-            (format!("{name}.signed.example"), format!("mx.{host}.signed.example"));
+        let domain = format!("{name}.signed.example");
+        let host = format!("mx.{host}.signed.example");
         world.publish(&domain, &format!("MX 10 {host}."));
         if name.ends_with("sts") {
             world.announce(&domain, policy("enforce", &host));

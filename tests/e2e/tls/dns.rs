@@ -73,18 +73,24 @@ impl Attacker {
                 break (Arc::new(socket), listener);
             }
         };
-        let (this, spawner, attack) = (self.clone(), tasks.clone(), always.clone());
+        let this = self.clone();
+        let spawner = tasks.clone();
+        let attack = always.clone();
         tasks.spawn("attack by TCP", async move {
             while let Ok((stream, _)) = listener.accept().await {
                 spawner.spawn("answer", this.clone().serve(stream, resolver, attack.clone()));
             }
         });
-        let (address, this, spawner) = (socket.local_addr()?, self.clone(), tasks.clone());
+        let address = socket.local_addr()?;
+        let this = self.clone();
+        let spawner = tasks.clone();
         tasks.spawn("attack", async move {
             let mut buffer = [0; 1500];
             while let Ok((size, client)) = socket.recv_from(&mut buffer).await {
-                let (query, socket) = (buffer[..size].to_vec(), Arc::clone(&socket));
-                let (this, always) = (this.clone(), always.clone());
+                let query = buffer[..size].to_vec();
+                let socket = Arc::clone(&socket);
+                let this = this.clone();
+                let always = always.clone();
                 spawner.spawn("answer", async move {
                     let answer = this.answer(resolver, &query, "by UDP", always).await?;
                     anyhow::Ok(socket.send_to(&answer, client).await?)
@@ -136,7 +142,8 @@ impl Attacker {
         if let Some(Attack::Replay(other)) = &attack {
             query.queries[0].set_name(Name::from_ascii(format!("{other}."))?);
         }
-        let (socket, mut buffer) = (UdpSocket::bind("127.0.0.1:0").await?, [0; 4096]);
+        let socket = UdpSocket::bind("127.0.0.1:0").await?;
+        let mut buffer = [0; 4096];
         socket.send_to(&query.to_vec()?, resolver).await?;
         let size = socket.recv(&mut buffer).await?;
         let mut answer = Message::from_vec(&buffer[..size])?;
@@ -162,7 +169,8 @@ fn tamper(answer: &mut Message, attack: &Attack) -> anyhow::Result<()> {
             answer.authorities.retain(is_plain);
         }
         Attack::Forge(data) => {
-            let (name, kind) = (answer.queries[0].name(), answer.queries[0].query_type());
+            let name = answer.queries[0].name();
+            let kind = answer.queries[0].query_type();
             let line = format!("{name} 300 IN {kind} {data}\n");
             let (_, sets) = Parser::new(line, None, Some(Name::root())).parse()?;
             answer.answers.retain(|record| record.record_type() == RecordType::RRSIG);
@@ -186,7 +194,9 @@ pub(super) struct Unbound {
 impl Unbound {
     /// `records` are lines of a zone file, with full names.
     pub(super) async fn start(dir: &Path, mut records: Vec<String>) -> anyhow::Result<Self> {
-        let (address, mut anchor, mut zones) = (free_port()?, PathBuf::new(), String::new());
+        let address = free_port()?;
+        let mut anchor = PathBuf::new();
+        let mut zones = String::new();
         for (apex, signing) in ZONES {
             let is_inside = |line: &String| {
                 format!(".{}", line.split(' ').next().unwrap_or_default())
@@ -195,7 +205,8 @@ impl Unbound {
             let (own, others): (Vec<String>, Vec<String>) =
                 records.into_iter().partition(is_inside);
             records = others;
-            let (file, own) = (format!("zone.{apex}txt"), own.join("\n"));
+            let file = format!("zone.{apex}txt");
+            let own = own.join("\n");
             let head = format!(
                 "$TTL 300\n{apex} SOA ns.test. root.test. 1 3600 600 86400 300\n{apex} NS ns.test."
             );

@@ -47,7 +47,8 @@ async fn faulty_resolvers_stop_only_dane_mail() -> anyhow::Result<()> {
     ] {
         break_resolvers(&mut world, question, attack).await?;
         world.expect(&WHATEVER_FAILS).await?;
-        let (found, fault) = (world.doctor().await?, format!("no resolver gives {missing}"));
+        let found = world.doctor().await?;
+        let fault = format!("no resolver gives {missing}");
         assert!(found.contains(&fault), "{found}");
         world.cluster.logged(&world.worker(), &fault).await?;
     }

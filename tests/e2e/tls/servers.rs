@@ -142,7 +142,8 @@ impl Wiretap {
         offer: &str,
         blank: &Transaction,
     ) -> anyhow::Result<()> {
-        let (mut lines, mut current) = (BufReader::new(stream).lines(), 0);
+        let mut lines = BufReader::new(stream).lines();
+        let mut current = 0;
         while let Some(line) = lines.next_line().await? {
             let verb = line.get(..4).unwrap_or_default();
             let reply = match verb {

@@ -87,7 +87,8 @@ impl World {
         self.publish(host, &format!("A {address}"));
         let listener = TcpListener::bind((address, self.mx_port)).await?;
         let tls = identity.map(Identity::acceptor).transpose()?;
-        let (wiretap, host) = (self.wiretap.clone(), host.to_owned());
+        let wiretap = self.wiretap.clone();
+        let host = host.to_owned();
         self.accept(listener, move |stream| {
             wiretap.clone().serve(stream, host.clone(), tls.clone())
         });
@@ -139,7 +140,8 @@ impl World {
             resolvers.push(address.to_string());
         }
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let (port, web) = (listener.local_addr()?.port(), self.web.clone());
+        let port = listener.local_addr()?.port();
+        let web = self.web.clone();
         let tls = self.public.issue(&self.web_names.join(" "))?.acceptor()?;
         self.accept(listener, move |stream| web.clone().serve(stream, tls.clone()));
         let roots = self.cluster.file("public.pem");
@@ -192,7 +194,8 @@ impl World {
         let recipients: Vec<String> =
             requests.iter().map(|request| request.recipients[0].clone()).collect();
         submit_all(&api, requests, |_| ()).await?;
-        let (mut events, mut first) = (api.events().await?, BTreeMap::new());
+        let mut events = api.events().await?;
+        let mut first = BTreeMap::new();
         while !recipients.iter().all(|recipient| first.contains_key(recipient)) {
             let next = tokio::time::timeout(PATIENCE, events.next()).await;
             let event: Event = next?.context("the server ended the watch")??;
@@ -230,7 +233,8 @@ impl World {
         cases: Vec<(SubmitRequest, &str)>,
     ) -> anyhow::Result<Vec<Event>> {
         let (requests, expected): (Vec<_>, Vec<_>) = cases.into_iter().unzip();
-        let (events, mut wrong) = (self.attempts(requests).await?, Vec::new());
+        let events = self.attempts(requests).await?;
+        let mut wrong = Vec::new();
         for (event, expected) in events.iter().zip(expected) {
             let actual = outcome(event);
             if !expected.split(" .. ").all(|part| actual.contains(part)) {
@@ -267,9 +271,11 @@ pub(super) fn requiring_tls(request: SubmitRequest) -> SubmitRequest {
 
 /// "Deferred [dane] what failed | the detail or the reply".
 fn outcome(event: &Event) -> String {
-    let (hop, reply) =
-        (event.hop.clone().unwrap_or_default(), event.reply.clone().unwrap_or_default());
-    let (kind, policy, failure) = (event.kind(), hop.tls_policy, hop.tls_policy_failure);
+    let hop = event.hop.clone().unwrap_or_default();
+    let reply = event.reply.clone().unwrap_or_default();
+    let kind = event.kind();
+    let policy = hop.tls_policy;
+    let failure = hop.tls_policy_failure;
     format!(
         "{kind:?} [{policy}] {failure} | {}{} {}",
         event.detail, reply.enhanced_code, reply.text

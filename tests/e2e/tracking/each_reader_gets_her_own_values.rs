@@ -59,10 +59,12 @@ async fn send(cluster: &Cluster) -> anyhow::Result<String> {
     let line = |id| format!("{},{},{id},https://site{id}.example/\n", address(id), name(id));
     let lines: String = (0..READERS).map(line).collect();
     let forged = "eve@gmail.example,\"Eve\nBcc: all@gmail.example\",0,\n";
-    let (readers, file) = (cluster.file("readers.csv"), cluster.file("catalogue.pdf"));
+    let readers = cluster.file("readers.csv");
+    let file = cluster.file("catalogue.pdf");
     std::fs::write(&readers, format!("email,name,id,site\n{forged}{lines}"))?;
     std::fs::write(&file, (0..50_000_u32).flat_map(u32::to_be_bytes).collect::<Vec<u8>>())?;
-    let (readers, file) = (readers.display().to_string(), file.display().to_string());
+    let readers = readers.display().to_string();
+    let file = file.display().to_string();
     let flags = [
         ["--from", "news@acme.example"],
         ["--recipients", &readers],

@@ -40,8 +40,10 @@ async fn links_outlive_an_outage() -> anyhow::Result<()> {
         api.submit(SubmitRequest { tracking, ..newsletter(tenant, &[ANN]) }).await?;
         links.push(reader.open(tenant, ANN).await?.links.remove(0));
     }
-    let (good, blocked, removed, found) =
-        (&links[0], &links[1], &links[2], format!("302 {TARGET}"));
+    let good = &links[0];
+    let blocked = &links[1];
+    let removed = &links[2];
+    let found = format!("302 {TARGET}");
     for link in &links {
         assert_eq!(reader.follow(link).await?, found);
     }

@@ -30,7 +30,8 @@ const SETTINGS: &str = r#"
 
 #[tokio::test]
 async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
-    let (reader, receiver) = (Reader::new()?, Receiver::start().await?);
+    let reader = Reader::new()?;
+    let receiver = Receiver::start().await?;
     let setup = reader.setup().tenant("globex");
     let setup = setup.taking_smtp(&[ListenerTls::Starttls]);
     let setup = setup
@@ -39,7 +40,8 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
     cluster.start_service(&Service::new("events", "events-service"))?;
     a_tenant_without_a_domain_gets_no_redirect(&cluster, &reader).await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
-    let (api, http) = (cluster.api(0)?, Http::new(&cluster.url()?, cluster.key(0)?)?);
+    let api = cluster.api(0)?;
+    let http = Http::new(&cluster.url()?, cluster.key(0)?)?;
     let webhook = json!({ "tenant": "acme", "name": "app", "settings": { "url": receiver.url("app"), "kinds": "opened" } });
     let admin = Http::new(&cluster.url()?, ADMIN_KEY)?;
     admin.call("POST /v1/webhooks", &webhook).await?;
@@ -50,7 +52,8 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
 
     switch_on(&mut cluster, &reader).await?;
     let sent = api.submit(large_campaign()).await?;
-    let (ann, bob) = (reader.open("spring", ANN).await?, reader.open("spring", BOB).await?);
+    let ann = reader.open("spring", ANN).await?;
+    let bob = reader.open("spring", BOB).await?;
     let own_host = format!("http://links.acme.example:{}/t/", reader.web.port());
     assert!(
         ann.links[..3].iter().chain(&ann.pixels).all(|url| url.starts_with(&own_host)),
@@ -141,7 +144,8 @@ async fn an_opt_out_covers_sent_mail(
         (shown(&open).as_str(), &*open.campaign, open.class()),
         ("opened anonymous first", "spring", Class::Bulk)
     );
-    let (text, bobs_job) = (format!("{open:?}"), &sent.recipients[1].job_id);
+    let text = format!("{open:?}");
+    let bobs_job = &sent.recipients[1].job_id;
     assert!(
         ![BOB, bobs_job, &sent.message_id, "order", "Firefox"]
             .iter()
@@ -250,7 +254,8 @@ async fn other_protocols(cluster: &Cluster, reader: &Reader, http: &Http) -> any
 /// Checks the signatures of the seven messages from the verified domain, and waits until a click on one is no longer too soon.
 async fn a_person_could_click(cluster: &Cluster) -> anyhow::Result<()> {
     let ledger = eventually("the last message is five seconds old", PATIENCE, async || {
-        let (ledger, now) = (cluster.ledger()?, SystemClock.now());
+        let ledger = cluster.ledger()?;
+        let now = SystemClock.now();
         let is_old = ledger.iter().all(|entry| now.duration_since(entry.time).as_secs() > 5);
         Ok((ledger.len() == 8 && is_old).then_some(ledger))
     })

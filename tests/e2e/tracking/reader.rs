@@ -25,7 +25,8 @@ pub(crate) const HTML: &str = r#"<body><a href="https://shop.example/sale?id=7&a
 pub(crate) fn newsletter(subject: &str, recipients: &[&str]) -> SubmitRequest {
     let mut request = letter_to(recipients);
     if let Some(Content::Parts(parts)) = &mut request.content {
-        (parts.subject, parts.html) = (subject.into(), HTML.into());
+        parts.subject = subject.into();
+        parts.html = HTML.into();
     }
     request
 }

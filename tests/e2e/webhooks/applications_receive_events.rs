@@ -84,7 +84,8 @@ async fn applications_receive_events() -> anyhow::Result<()> {
 
 async fn doctor_misses_the_service(cluster: &mut Cluster) -> anyhow::Result<()> {
     let config = cluster.stack()?.config_file();
-    let (config, verbs) = (config.to_string_lossy(), cluster.verbs()?);
+    let config = config.to_string_lossy();
+    let verbs = cluster.verbs()?;
     let doctor = ["doctor", "--config", &config, "--to", "gmail.example"];
     eventually("doctor names the service", PATIENCE, async || {
         let printed = verbs.run(&doctor).await?;
@@ -250,7 +251,8 @@ async fn a_tenant_sees_only_its_own(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn apply_manages_webhooks(cluster: &Cluster, receiver: &Receiver) -> anyhow::Result<()> {
-    let (file, admin) = (cluster.file("tenants.toml"), cluster.verbs_with(ADMIN_KEY)?);
+    let file = cluster.file("tenants.toml");
+    let admin = cluster.verbs_with(ADMIN_KEY)?;
     let apply = async |token: &str| {
         let text = format!(
             "[[tenants]]\nname = 'acme'\ndomains = ['acme.example']\nsubjects = false\n\

@@ -30,7 +30,8 @@ async fn no_gap_is_silent() -> anyhow::Result<()> {
 
     // The request expires.
     let mut config = outboxes.cached_info().config.clone();
-    (config.max_age, config.duplicate_window) = (Duration::from_secs(1), Duration::from_secs(1));
+    config.max_age = Duration::from_secs(1);
+    config.duplicate_window = Duration::from_secs(1);
     jetstream.update_stream(config).await?;
     let since = gap(&cluster, "events-0", "expired").await?;
 

@@ -15,9 +15,12 @@ async fn no_webhook_is_lost() -> anyhow::Result<()> {
     let mut cluster = setup().saying_anything().start_with(0).await?;
     let mut receiver = Receiver::start().await?;
     let secret = webhook(&cluster, &format!("add shop {}", receiver.url("shop"))).await?;
-    let (api, count) = (cluster.api(0)?, messages(EVENTS));
+    let api = cluster.api(0)?;
+    let count = messages(EVENTS);
     start_events(&mut cluster, "events-0").await?;
-    let (mut missing, mut ids, mut repeats) = (HashSet::new(), HashMap::new(), 0);
+    let mut missing = HashSet::new();
+    let mut ids = HashMap::new();
+    let mut repeats = 0;
     for fault in 0..3 {
         // Requests are in flight when the fault strikes, and the application has not stored them.
         receiver.answer("shop", None);
@@ -48,8 +51,8 @@ async fn no_webhook_is_lost() -> anyhow::Result<()> {
         eventually("every event arrives", 3 * PATIENCE, async || {
             arrived.extend(receiver.take("shop"));
             for hook in arrived.drain(..) {
-                let (job, id) =
-                    (hook.objects()[0]["data"]["job_id"].clone(), &hook.headers["webhook-id"]);
+                let job = hook.objects()[0]["data"]["job_id"].clone();
+                let id = &hook.headers["webhook-id"];
                 let job = job.as_str().unwrap_or_default();
                 ensure!(
                     hook.is_signed_with(&secret)

@@ -162,7 +162,8 @@ impl Api {
 
     /// The events that reports brought, once there are `count` distinct ones.
     pub async fn reported(&self, count: usize) -> anyhow::Result<Vec<Event>> {
-        let (mut ids, mut found) = (HashSet::new(), Vec::new());
+        let mut ids = HashSet::new();
+        let mut found = Vec::new();
         let mut events = self.events().await?;
         let reading = async {
             while found.len() < count {

@@ -223,7 +223,8 @@ fn strike_with(
     for attack in attacks {
         for _ in 0..connections {
             let endpoint = Endpoint::from_shared(url.to_owned())?;
-            let (attack, key) = (attack.clone(), key.to_owned());
+            let attack = attack.clone();
+            let key = key.to_owned();
             runtime.spawn(async move { strike(endpoint, &attack, &key).await });
         }
     }

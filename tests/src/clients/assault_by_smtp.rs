@@ -46,7 +46,8 @@ pub(crate) async fn strike(address: SocketAddr, held: Duration) {
 }
 
 async fn once(address: SocketAddr, attack: &Attack) -> io::Result<()> {
-    let (mut connection, mut said) = (TcpStream::connect(address).await?, vec![0; 4096]);
+    let mut connection = TcpStream::connect(address).await?;
+    let mut said = vec![0; 4096];
     // It is greeted first, and EHLO ends a group of commands.
     let mut heard = connection.read(&mut said).await?;
     connection.write_all(b"EHLO client.example\r\n").await?;

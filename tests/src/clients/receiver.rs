@@ -49,7 +49,8 @@ impl Hook {
     pub fn is_signed_with(&self, secret: &str) -> bool {
         let key = STANDARD.decode(secret.trim().trim_start_matches("whsec_"));
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key.unwrap_or_default());
-        let (id, time) = (&self.headers["webhook-id"], &self.headers["webhook-timestamp"]);
+        let id = &self.headers["webhook-id"];
+        let time = &self.headers["webhook-timestamp"];
         let mac = hmac::sign(&key, format!("{id}.{time}.{}", self.body).as_bytes());
         let expected = format!("v1,{}", STANDARD.encode(mac));
         self.headers["webhook-signature"].split(' ').any(|one| one == expected)
@@ -88,8 +89,9 @@ impl Receiver {
         self.tasks.finish(PATIENCE).await?;
         self.tasks = Tasks::new(Shutdown::default());
         let listener = TcpListener::bind(self.address).await.context("listen for webhooks")?;
-        let (tasks, state, until) =
-            (self.tasks.clone(), Arc::clone(&self.state), self.tasks.shutdown().token());
+        let tasks = self.tasks.clone();
+        let state = Arc::clone(&self.state);
+        let until = self.tasks.shutdown().token();
         let accepting = async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let until = tasks.shutdown().token();
@@ -125,7 +127,8 @@ impl Receiver {
 
     /// Takes requests to `path` until they have at least `events` objects.
     pub async fn receive(&self, path: &str, events: usize) -> anyhow::Result<Vec<Hook>> {
-        let (mut hooks, mut count) = (Vec::new(), 0);
+        let mut hooks = Vec::new();
+        let mut count = 0;
         eventually(&format!("{events} events at /{path}"), PATIENCE, async || {
             let new = self.take(path);
             count += new.iter().map(|hook| hook.objects().len()).sum::<usize>();

@@ -25,7 +25,8 @@ pub async fn stream_stubbornly(
 ) -> anyhow::Result<usize> {
     let named = |request: SubmitRequest| (request.idempotency_key.clone(), request);
     let mut open: Open = requests.into_iter().map(named).collect();
-    let (mut streams, mut heard) = (0, Instant::now());
+    let mut streams = 0;
+    let mut heard = Instant::now();
     while !open.is_empty() {
         streams += 1;
         let before = open.len();

@@ -22,7 +22,8 @@ impl Relay {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
         let address = listener.local_addr().context("listen")?;
         let (is_cut, cut) = watch::channel(false);
-        let (server, mut relaying) = (server.to_owned(), JoinSet::new());
+        let server = server.to_owned();
+        let mut relaying = JoinSet::new();
         relaying.spawn(async move {
             let mut passing = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {

@@ -71,7 +71,8 @@ fn provider_defers() -> Alert {
         let deferred = all.clone().only("outcome", "deferred");
         format!("{} / {}", deferred.rate(&["provider"]), all.rate(&["provider"]))
     };
-    let (now, usual) = (share("15m"), share("1d"));
+    let now = share("15m");
+    let usual = share("1d");
     let deferrals = of(&OUTCOMES).only("outcome", "deferred").over("15m");
     let deferrals = deferrals.increase(&["provider"]);
     let google = |outcome: &str, values| {

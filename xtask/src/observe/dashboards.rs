@@ -91,7 +91,9 @@ fn nonzero(query: &str) -> String {
 
 fn providers() -> Dashboard {
     let of = |metric| shown(metric).only("provider", "$provider");
-    let (outcomes, by, name) = (of(&OUTCOMES), &["provider"], "{{provider}}");
+    let outcomes = of(&OUTCOMES);
+    let by = &["provider"];
+    let name = "{{provider}}";
     Dashboard {
         name: "providers",
         title: "Providers",
@@ -163,7 +165,8 @@ fn sources() -> Dashboard {
     let outcomes = shown(&SOURCE_OUTCOMES).only("source", "$source");
     let deferred = outcomes.clone().only("outcome", "deferred");
     let blocked = outcomes.clone().only("outcome", "blocked").over("1h");
-    let (by, name) = (&["source"], "{{source}}");
+    let by = &["source"];
+    let name = "{{source}}";
     Dashboard {
         name: "sources",
         title: "Sources",
@@ -198,7 +201,8 @@ fn sources() -> Dashboard {
 fn tenants() -> Dashboard {
     let submitted = shown(&TENANT_RECIPIENTS).only("tenant", "$tenant");
     let outcomes = shown(&TENANT_OUTCOMES).only("tenant", "$tenant");
-    let (by, name) = (&["tenant"], "{{tenant}}");
+    let by = &["tenant"];
+    let name = "{{tenant}}";
     Dashboard {
         name: "tenants",
         title: "Tenants",

@@ -42,11 +42,15 @@ const NUMBER: (usize, usize) = (4, 3);
 impl Dashboard {
     /// The position of each panel. The last panel of a row takes the remaining width.
     pub fn places(&self) -> Vec<Place> {
-        let (mut x, mut y, mut last, mut places) = (0, 0, 0, Vec::new());
+        let mut x = 0;
+        let mut y = 0;
+        let mut last = 0;
+        let mut places = Vec::new();
         for panel in &self.panels {
             let (width, height) = if panel.form == Form::Number { NUMBER } else { LINES };
             if x + width > PAGE || height != last {
-                (x, y) = (0, y + last);
+                x = 0;
+                y += last;
             }
             last = height;
             places.push(Place { x, y, width, height });

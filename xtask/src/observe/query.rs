@@ -84,14 +84,16 @@ impl Series {
             return self.aggregate("sum", labels, &increase);
         }
         // Prometheus ignores what a series has counted before its first sample, which can be a whole campaign.
-        let (value, is_new) = (self.now(), self.is_new());
+        let value = self.now();
+        let is_new = self.is_new();
         let from_zero = format!("{value} and {is_new} unless {value} <= {increase}");
         self.aggregate("sum", labels, &format!("({from_zero}) or {increase}"))
     }
 
     /// The series that began within the window: they have fewer samples than their process.
     fn is_new(&self) -> String {
-        let (own, process) = (self.range(""), of(&READY).over(self.window).range(""));
+        let own = self.range("");
+        let process = of(&READY).over(self.window).range("");
         let by = "(job, instance)";
         format!(
             "count_over_time({own}) < on {by} group_left max by {by} (count_over_time({process}))"

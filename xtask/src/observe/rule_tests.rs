@@ -47,7 +47,8 @@ pub(crate) fn tests(alerts: &[Alert]) -> String {
 
 /// An installation for each fault, and the checks that its alert fires there.
 fn faults(alerts: &[Alert], transport: Transport) -> (Recording, Vec<Check>) {
-    let (mut input, mut checks) = (Vec::new(), Vec::new());
+    let mut input = Vec::new();
+    let mut checks = Vec::new();
     for Alert { name, faults, .. } in alerts {
         for (number, fault) in faults.iter().enumerate() {
             let needs_scrape = fault.iter().any(|(series, _)| series.starts_with("up{"));
@@ -121,7 +122,8 @@ fn healthy() -> Recording {
 fn add_test(file: &mut String, name: &str, input: &Recording, checks: &[Check]) {
     let _ = write!(file, "  - name: {name}\n    interval: 1m\n    input_series:\n");
     for (series, values) in input {
-        let (series, values) = (quoted(series), quoted(values));
+        let series = quoted(series);
+        let values = quoted(values);
         let _ = writeln!(file, "      - {{ series: {series}, values: {values} }}");
     }
     file.push_str("    promql_expr_test:\n");

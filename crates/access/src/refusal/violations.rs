@@ -33,7 +33,8 @@ impl Violations {
             self.more += 1;
             return;
         }
-        let (field, problem) = (field.into(), problem.to_string());
+        let field = field.into();
+        let problem = problem.to_string();
         self.length += field.len() + problem.len();
         self.found.push(FieldFault { field, problem });
     }

@@ -43,7 +43,8 @@ pub fn well_formed(json: &[u8]) -> Vec<u8> {
         let digits = json.get(at..at + ESCAPE)?.strip_prefix(br"\u")?;
         u16::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
     };
-    let (mut mended, mut at) = (json.to_vec(), 0);
+    let mut mended = json.to_vec();
+    let mut at = 0;
     while let Some(found) = json.get(at..).and_then(|rest| memchr::memchr(b'\\', rest)) {
         at += found;
         match (unit(at), unit(at + ESCAPE)) {

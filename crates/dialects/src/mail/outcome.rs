@@ -42,7 +42,8 @@ pub(crate) fn accepted(result: SubmitResult) -> Result<SubmitResponse, Error> {
 
 /// The answers for all messages, if all are accepted. There is at least one.
 pub(crate) fn all_accepted(batch: SubmitBatchResponse) -> Result<Vec<SubmitResponse>, Error> {
-    let (mut sent, mut errors) = (Vec::new(), Vec::new());
+    let mut sent = Vec::new();
+    let mut errors = Vec::new();
     for (number, result) in (1..).zip(batch.results) {
         match accepted(result) {
             Ok(one) => sent.push(one),

@@ -25,7 +25,8 @@ pub fn kinds(name: &str) -> &'static [EventKind] {
 /// An item of the list of events, which is also the `event-data` of a webhook. `None`: Mailgun has no such event.
 pub fn translate(event: &Event) -> Option<Value> {
     let source = Source::of(event)?;
-    let (message, recipient) = (source.message(), source.recipient());
+    let message = source.message();
+    let recipient = source.recipient();
     let mut item = details(&source);
     item["id"] = json!(event.id);
     item["timestamp"] = json!(source.time().as_microsecond() as f64 / 1e6);

@@ -55,11 +55,15 @@ struct Location {
 }
 
 pub(super) fn first_page(head: &Parts) -> Result<Call, Error> {
-    let (mut cursor, mut begin, mut end, mut ascending) = (Cursor::default(), None, None, None);
+    let mut cursor = Cursor::default();
+    let mut begin = None;
+    let mut end = None;
+    let mut ascending = None;
     let query = url_encoded(head.uri.query().unwrap_or_default().to_owned().into());
     // The client for JavaScript writes an option without a value as "undefined".
     for entry in query.filter(|entry| !entry.value.is_empty() && entry.value != "undefined") {
-        let (name, text) = (entry.name.as_str(), entry.text()?);
+        let name = entry.name.as_str();
+        let text = entry.text()?;
         match name {
             "begin" => begin = Some(time(name, &text)?),
             "end" => end = Some(time(name, &text)?),
@@ -82,11 +86,13 @@ pub(super) fn first_page(head: &Parts) -> Result<Call, Error> {
     }
     cursor.ascending = ascending.unwrap_or(begin.zip(end).is_some_and(|(begin, end)| begin <= end));
     let (since, last) = if cursor.ascending { (begin, end) } else { (end, begin) };
-    (cursor.since, cursor.until) = (since, last.map(after));
+    cursor.since = since;
+    cursor.until = last.map(after);
     if cursor.ascending && cursor.tags.iter().any(|tag| GHOST_LISTS.contains(&tag.as_str())) {
         // Ghost begins its next list one second after the last event that it got. That skips nothing only if each list
         // has whole seconds.
-        (cursor.since, cursor.until) = (since.map(whole_second), last.map(whole_second));
+        cursor.since = since.map(whole_second);
+        cursor.until = last.map(whole_second);
     }
     Ok(page(head, cursor))
 }

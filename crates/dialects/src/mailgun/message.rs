@@ -63,7 +63,8 @@ pub(super) fn read(form: &Form, body: &Bytes, format: Format) -> Result<SubmitRe
 
 impl Message {
     fn add(&mut self, entry: Entry, format: Format) -> Result<(), Error> {
-        let (name, parts) = (field_name(&entry.name), &mut self.parts);
+        let name = field_name(&entry.name);
+        let parts = &mut self.parts;
         match (name, name.split_once(':')) {
             ("to", _) => parts.to.extend(addresses(name, &entry.text()?)?),
             ("cc", _) => parts.cc.extend(addresses(name, &entry.text()?)?),
@@ -154,8 +155,11 @@ fn given_twice(name: &str) -> Error {
 
 /// Splits `text` at the commas between addresses. A comma in a name needs no quotes: `Lee, Ann <ann@example.com>`.
 fn addresses(field: &str, text: &str) -> Result<Vec<String>, Error> {
-    let (mut found, mut start) = (Vec::new(), 0);
-    let (mut closing, mut is_escaped, mut has_address) = (None, false, false);
+    let mut found = Vec::new();
+    let mut start = 0;
+    let mut closing = None;
+    let mut is_escaped = false;
+    let mut has_address = false;
     for (at, c) in text.char_indices() {
         match (closing, c) {
             _ if is_escaped => is_escaped = false,
@@ -166,7 +170,8 @@ fn addresses(field: &str, text: &str) -> Result<Vec<String>, Error> {
             (None, '@') => has_address = true,
             (None, ',') if has_address => {
                 found.push(&text[start..at]);
-                (start, has_address) = (at + 1, false);
+                start = at + 1;
+                has_address = false;
             }
             _ => {}
         }

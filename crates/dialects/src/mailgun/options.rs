@@ -40,7 +40,8 @@ pub(super) struct Options {
 
 impl Options {
     pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        let (request, value) = (&mut self.request, value.trim());
+        let request = &mut self.request;
+        let value = value.trim();
         match name {
             "o:tag" => add_label(&mut request.tags, value.to_owned()),
             "o:campaign" => value.clone_into(&mut request.campaign),
@@ -81,7 +82,8 @@ impl Options {
 
     pub(super) fn into_request(self) -> SubmitRequest {
         let off = self.tracking.filter(|is_on| !is_on);
-        let (opens, clicks) = (self.opens.or(off), self.clicks.or(off));
+        let opens = self.opens.or(off);
+        let clicks = self.clicks.or(off);
         let tracking =
             opens.or(clicks).map(|_| MessageTracking { opens, clicks, anonymous: false });
         SubmitRequest { tracking, ..self.request }

@@ -8,7 +8,8 @@ use serde_json::json;
 /// The body of one attempt to post `event_data`, which is JSON. Each attempt needs new `random` bytes: Discourse accepts
 /// a token once, and only if it has 50 characters.
 pub fn signed_body(event_data: &[u8], secret: &str, now: Timestamp, random: [u8; 25]) -> Vec<u8> {
-    let (timestamp, token) = (now.as_second().to_string(), HEXLOWER.encode(&random));
+    let timestamp = now.as_second().to_string();
+    let token = HEXLOWER.encode(&random);
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let signature = hmac::sign(&key, format!("{timestamp}{token}").as_bytes());
     let signature = HEXLOWER.encode(signature.as_ref());

@@ -62,7 +62,8 @@ pub(super) fn personalize(
         }
     };
     let own_tags = take_own_tags(request);
-    let (mut seen, lists) = (HashSet::new(), [&mut parts.to, &mut parts.cc, &mut parts.bcc]);
+    let mut seen = HashSet::new();
+    let lists = [&mut parts.to, &mut parts.cc, &mut parts.bcc];
     for to in lists.into_iter().flat_map(std::mem::take) {
         let address = bare_address(&to).unwrap_or_default();
         if !seen.insert(address.clone()) {
@@ -70,7 +71,8 @@ pub(super) fn personalize(
         }
         let own = variables.remove(&address).or_else(|| variables.remove(&address.to_lowercase()));
         let own = own.into_iter().flatten().map(|(name, value)| (name, text_of(value)));
-        let (mut values, mut tags) = (BTreeMap::new(), BTreeMap::new());
+        let mut values = BTreeMap::new();
+        let mut tags = BTreeMap::new();
         for (name, value) in own {
             if let Some(tag) = name.strip_prefix("v:").filter(|tag| own_tags.contains(*tag)) {
                 tags.extend((!value.is_empty()).then(|| (tag.to_owned(), value.clone())));

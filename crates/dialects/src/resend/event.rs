@@ -43,7 +43,9 @@ pub fn last_event(job: &JobStatus) -> &'static str {
 
 /// The name of the event, and the fields that depend on the outcome.
 fn details(source: &Source<'_>) -> Option<(&'static str, Value)> {
-    let (reason, time, agent) = (source.reason(), iso(source.time()), source.user_agent());
+    let reason = source.reason();
+    let time = iso(source.time());
+    let agent = source.user_agent();
     let bounce = |kind: &str| {
         let is_full = source.event.bounce_class() == BounceClass::MailboxFull;
         json!({ "bounce": {

@@ -39,9 +39,12 @@ pub(super) fn room(body: &[u8], max_bytes: usize) -> usize {
 }
 
 pub(super) fn messages(mut mail: Mail, room: usize) -> Result<SubmitBatchRequest, Error> {
-    let (envelopes, mut room) = (std::mem::take(&mut mail.envelopes), Room(room + SLACK_BYTES));
+    let envelopes = std::mem::take(&mut mail.envelopes);
+    let mut room = Room(room + SLACK_BYTES);
     let is_alone = envelopes.len() == 1;
-    let (mut messages, mut shared, mut copies) = (Vec::new(), HashMap::new(), HashMap::new());
+    let mut messages = Vec::new();
+    let mut shared = HashMap::new();
+    let mut copies = HashMap::new();
     for envelope in envelopes {
         let ([to], [], [], false) =
             (&envelope.to[..], &envelope.cc[..], &envelope.bcc[..], is_alone)
@@ -105,7 +108,9 @@ fn personalization(envelope: Envelope) -> Personalization {
 
 fn own_message(mail: &Mail, envelope: Envelope, room: &mut Room) -> Result<SubmitRequest, Error> {
     let (mut request, mut parts) = start(mail, &envelope, room)?;
-    (parts.to, parts.cc, parts.bcc) = (envelope.to, envelope.cc, envelope.bcc);
+    parts.to = envelope.to;
+    parts.cc = envelope.cc;
+    parts.bcc = envelope.bcc;
     if !envelope.subject.is_empty() {
         parts.subject = envelope.subject;
     }

@@ -15,7 +15,8 @@ pub fn translate(event: &Event) -> Option<Value> {
     item["sg_event_id"] = json!(event.id);
     // Readers take the part before the dot for the X-Message-Id of the answer.
     item["sg_message_id"] = json!(format!("{}.{}", event.message_id, event.job_id));
-    let (fields, labels) = (item.as_object_mut()?, source.labels());
+    let fields = item.as_object_mut()?;
+    let labels = source.labels();
     if !labels.is_empty() {
         fields.insert("category".to_owned(), json!(labels));
     }
@@ -27,7 +28,8 @@ pub fn translate(event: &Event) -> Option<Value> {
 
 /// The fields that depend on the outcome.
 fn details(source: &Source<'_>) -> Value {
-    let (reason, agent) = (source.reason(), source.user_agent());
+    let reason = source.reason();
+    let agent = source.user_agent();
     let bounce = |kind| json!({ "event": "bounce", "type": kind, "status": source.status(), "reason": reason });
     let dropped = |reason: &str| json!({ "event": "dropped", "status": "5.0.0", "reason": reason });
     match source.outcome {

@@ -99,7 +99,8 @@ fn envelope(field: Field) -> Result<Envelope, Error> {
 /// Writes `{"email", "name"}` as in a header field.
 fn mailbox(field: Field) -> Result<String, Error> {
     let mut mailbox = field.object()?;
-    let (address, name) = (mailbox.text("email")?, mailbox.text("name")?);
+    let address = mailbox.text("email")?;
+    let name = mailbox.text("name")?;
     // Some clients quote a name with a comma themselves.
     let name = name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).unwrap_or(&name);
     mailbox.finish(match name {
@@ -109,7 +110,8 @@ fn mailbox(field: Field) -> Result<String, Error> {
 }
 
 fn headers(field: Field) -> Result<Vec<(String, String)>, Error> {
-    let (path, headers) = (field.path.clone(), field.pairs()?);
+    let path = field.path.clone();
+    let headers = field.pairs()?;
     match headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("x-smtpapi")) {
         Some((name, _)) => Err(Error::unsupported(&format!("{path}.{name}"))),
         None => Ok(headers),
@@ -120,7 +122,8 @@ fn add_content(parts: &mut MessageParts, field: Field) -> Result<(), Error> {
     let unknown =
         field.invalid("must have the type text/plain, text/html or text/calendar, each once");
     let mut content = field.object()?;
-    let (content_type, value) = (content.text("type")?, content.text("value")?);
+    let content_type = content.text("type")?;
+    let value = content.text("value")?;
     let media_type = content_type.split(';').next().unwrap_or_default();
     match &*media_type.trim().to_ascii_lowercase() {
         "text/plain" if parts.text.is_empty() => parts.text = value,
@@ -176,7 +179,8 @@ fn tracking(mut settings: Object) -> Result<Option<MessageTracking>, Error> {
     let mut open = settings.take("open_tracking").object()?;
     let mut click = settings.take("click_tracking").object()?;
     click.ignore(&["enable_text"]);
-    let (opens, clicks) = (open.take("enable").flag()?, click.take("enable").flag()?);
+    let opens = open.take("enable").flag()?;
+    let clicks = click.take("enable").flag()?;
     if opens != Some(false) {
         open.finish(())?;
     }

@@ -36,7 +36,8 @@ pub fn headers(id: &str) -> [(&'static str, String); 3] {
 }
 
 fn mail(source: &Source<'_>) -> Value {
-    let (message, recipient) = (source.message(), source.recipient());
+    let message = source.message();
+    let recipient = source.recipient();
     let common = [
         ("From", &*message.from),
         ("To", recipient),
@@ -65,8 +66,11 @@ fn mail(source: &Source<'_>) -> Value {
 
 /// The type of the event, the name of the field with its details, and these.
 fn details(source: &Source<'_>) -> Option<(&'static str, &'static str, Value)> {
-    let (id, recipient, time) = (&source.event.id, source.recipient(), iso(source.time()));
-    let (reason, agent) = (source.reason(), source.user_agent());
+    let id = &source.event.id;
+    let recipient = source.recipient();
+    let time = iso(source.time());
+    let reason = source.reason();
+    let agent = source.user_agent();
     let failed = |action: &str| {
         let diagnosis = format!("smtp; {reason}");
         json!([{ "emailAddress": recipient, "action": action, "status": source.status(), "diagnosticCode": diagnosis }])

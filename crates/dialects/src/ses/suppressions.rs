@@ -66,8 +66,10 @@ pub(super) fn delete(address: &str) -> Call {
 }
 
 pub(super) fn list(head: &Parts) -> Result<Call, Error> {
-    let (mut request, mut reasons) = (ListSuppressionsRequest::default(), Vec::new());
-    let (mut start, mut end) = (Timestamp::MIN, Timestamp::MAX);
+    let mut request = ListSuppressionsRequest::default();
+    let mut reasons = Vec::new();
+    let mut start = Timestamp::MIN;
+    let mut end = Timestamp::MAX;
     let query = url_encoded(head.uri.query().unwrap_or_default().to_owned().into());
     for entry in query.filter(|entry| !entry.value.is_empty()) {
         let text = entry.text()?;

@@ -102,7 +102,8 @@ fn send(
     action: &'static str,
     read: fn(&mut Fields) -> Result<Mail, Error>,
 ) -> Result<Call, Error> {
-    let (form, key) = (Form::of(head)?, invocation_key(head));
+    let form = Form::of(head)?;
+    let key = invocation_key(head);
     let weigh =
         |body: &Bytes| Weight { bytes: body.len(), entries: memchr_iter(b'=', body).count() };
     let request = move |body: &Bytes| {

@@ -99,10 +99,11 @@ fn send(key: String) -> Call {
 fn mail(body: Field) -> Result<Mail, Error> {
     let mut email = body.object()?;
     email.ignore(&IGNORED);
-    let (mut content, mut to) =
-        (email.take("Content").object()?, email.take("Destination").object()?);
+    let mut content = email.take("Content").object()?;
+    let mut to = email.take("Destination").object()?;
     content.refuse("Template", Error::template)?;
-    let (simple, raw) = (content.take("Simple"), content.take("Raw"));
+    let simple = content.take("Simple");
+    let raw = content.take("Raw");
     let (mut parts, raw) = match (simple.is_set(), raw.is_set()) {
         (true, false) => (in_parts(simple.object()?)?, None),
         (false, true) => (MessageParts::default(), Some(data(raw)?.bytes()?)),

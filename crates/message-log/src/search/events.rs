@@ -68,7 +68,9 @@ impl MessageLog {
             for row in client.query(&query, &conditions.values()).await? {
                 let mut columns = Columns::of(&row);
                 let mail = Mail::read(&mut columns)?;
-                let (at, id, payload) = (columns.take()?, columns.take()?, columns.take()?);
+                let at = columns.take()?;
+                let id = columns.take()?;
+                let payload = columns.take()?;
                 events.push(ListedEvent { mail, at, id, payload });
             }
             Ok(EventPage { events, coverage })
@@ -85,7 +87,8 @@ impl EventSearch {
         if let Some((time, job, id)) = &self.after {
             let beyond = if self.newest_first { '<' } else { '>' };
             let time = all.parameter(storable(*time));
-            let (job, id) = (all.parameter(job_uuid(*job)), all.parameter(clean(id).into_owned()));
+            let job = all.parameter(job_uuid(*job));
+            let id = all.parameter(clean(id).into_owned());
             all.and(&format!(
                 "at {beyond}= {time} AND (at, job, id) {beyond} ({time}, {job}, {id})"
             ));

@@ -79,7 +79,8 @@ impl MessageLog {
         campaign: &str,
         recent_since: Timestamp,
     ) -> Result<Activity, LogError> {
-        let (name, campaign) = (tenant.as_str(), clean(campaign).into_owned());
+        let name = tenant.as_str();
+        let campaign = clean(campaign).into_owned();
         let recent_since = storable(recent_since);
         self.read(Some(tenant), |client| async move {
             let mut activity = Activity::default();
@@ -96,8 +97,10 @@ impl MessageLog {
 impl Activity {
     /// Adds a row of [`ACTIVITY`].
     fn add(&mut self, columns: &mut Columns<'_>) -> Result<(), LogError> {
-        let (what, at): (&str, Timestamp) = (columns.take()?, columns.take()?);
-        let (link, amount): (String, i64) = (columns.take()?, columns.take()?);
+        let what: &str = columns.take()?;
+        let at: Timestamp = columns.take()?;
+        let link: String = columns.take()?;
+        let amount: i64 = columns.take()?;
         let amount = amount.cast_unsigned();
         match what {
             "delivered" => self.hours.entry(at).or_default().delivered = amount,

@@ -26,12 +26,15 @@ impl Days {
         last: Timestamp,
         hourly_since: Timestamp,
     ) -> Self {
-        let (first, last) = (day_of(first), day_of(last));
-        let (first, last) = (first.yesterday().unwrap_or(first), last.tomorrow().unwrap_or(last));
+        let first = day_of(first);
+        let last = day_of(last);
+        let first = first.yesterday().unwrap_or(first);
+        let last = last.tomorrow().unwrap_or(last);
         let dates = std::iter::successors(Some(first), |date| date.tomorrow().ok());
         let mut days = Self::default();
         for date in dates.take_while(|date| *date <= last) {
-            let (own, utc) = (midnight(date, zone), midnight(date, &TimeZone::UTC));
+            let own = midnight(date, zone);
+            let utc = midnight(date, &TimeZone::UTC);
             days.midnights.push(own);
             days.cuts.push(if utc < hourly_since { utc } else { start_of(own, HOUR) });
         }
@@ -62,7 +65,8 @@ mod tests {
 
     #[test]
     fn a_day_begins_with_the_hour_of_its_midnight() {
-        let (berlin, long_ago) = ("CET-1CEST,M3.5.0,M10.5.0/3", "2026-01-01T00:00:00Z");
+        let berlin = "CET-1CEST,M3.5.0,M10.5.0/3";
+        let long_ago = "2026-01-01T00:00:00Z";
         assert_eq!(cuts(berlin, long_ago), ["27 23:00", "28 23:00", "29 22:00"]);
         assert_eq!(cuts("IST-5:30", long_ago), ["27 18:00", "28 18:00", "29 18:00"]);
     }

@@ -102,7 +102,8 @@ impl Batch {
         for (entry, index) in entries.iter().filter(|(entry, _)| !entry.id.is_empty()) {
             let mail = &self.rows[*index];
             let payload = Some(&entry.payload[..]).filter(|_| !mail.is_nameless());
-            let (job, tenant) = (job_uuid(entry.job), entry.tenant.as_str());
+            let job = job_uuid(entry.job);
+            let tenant = entry.tenant.as_str();
             let reaction = match entry.reaction {
                 Some(Reaction::Opened { .. }) => "opened",
                 Some(Reaction::Clicked { .. }) => "clicked",

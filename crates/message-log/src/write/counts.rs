@@ -49,7 +49,8 @@ impl Changes {
         let accepted_at = mail.details.accepted_at;
         let is_folded = day_of(accepted_at) < self.first_day;
         let hour = start_of(accepted_at, if is_folded { DAY } else { HOUR });
-        let (tenant, source) = (mail.tenant.clone(), outcome.source.clone());
+        let tenant = mail.tenant.clone();
+        let source = outcome.source.clone();
         let key = (tenant, hour, mail.series, provider.to_owned(), source);
         let measures = self.amounts.entry(key).or_default();
         let is_recipient = outcome.state != State::Anonymous;
@@ -70,7 +71,9 @@ impl Changes {
 
     pub(super) async fn store(&self, transaction: &impl GenericClient) -> Result<(), LogError> {
         let mut keys = KeyColumns::default();
-        let (mut measures, mut details, mut amounts) = (vec![], vec![], vec![]);
+        let mut measures = vec![];
+        let mut details = vec![];
+        let mut amounts = vec![];
         for ((tenant, hour, series, provider, source), changes) in &self.amounts {
             for ((measure, detail), amount) in changes.iter().filter(|(_, sum)| **sum != 0) {
                 keys.extend([(tenant.as_str(), *hour, *series, &**provider, &**source)]);

@@ -63,12 +63,14 @@ pub(super) async fn assign(
         days.entry(key).or_default().push(mail);
     }
     for ((tenant, day), rows) in days {
-        let (counted_tags, tenant) = (counted_tags(&tenant), tenant.as_str());
+        let counted_tags = counted_tags(&tenant);
+        let tenant = tenant.as_str();
         let known = "SELECT ARRAY(SELECT id FROM series WHERE tenant = $1 AND day = $2)";
         let known = transaction.query_one(known, &[&tenant, &day]).await?;
         let mut known = HashSet::<i64>::from_iter(known.try_get::<_, Vec<i64>>(0)?);
         let max = if rich_in_counts.contains(tenant) { 0 } else { MAX_SERIES };
-        let (mut ids, mut new) = (HashMap::new(), (vec![], vec![], vec![], vec![], vec![]));
+        let mut ids = HashMap::new();
+        let mut new = (vec![], vec![], vec![], vec![], vec![]);
         for mail in rows {
             let wanted = Series::of(&mail.details, &counted_tags);
             mail.series = *ids.entry(wanted).or_insert_with_key(|wanted| {
@@ -77,7 +79,8 @@ pub(super) async fn assign(
                 } else {
                     Series::other(wanted.class)
                 };
-                let (id, tags) = (series.id(), Json(series.tags));
+                let id = series.id();
+                let tags = Json(series.tags);
                 if known.insert(id) {
                     new.extend([(id, series.from_domain, series.campaign, series.class, tags)]);
                 }

@@ -33,7 +33,8 @@ pub(super) fn ceiling(size: i64, all: &[Holding]) -> i64 {
 
 /// The highest number up to `max` that `fits`, or zero.
 fn highest(max: i64, fits: impl Fn(i64) -> bool) -> i64 {
-    let (mut low, mut high) = (0, max);
+    let mut low = 0;
+    let mut high = max;
     while low < high {
         let middle = high - (high - low) / 2;
         if fits(middle) { low = middle } else { high = middle - 1 }

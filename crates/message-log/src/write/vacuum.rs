@@ -48,7 +48,8 @@ impl Writer {
             }
             tables = self.tables().await?;
         }
-        let (began, enough) = (Instant::now(), limit / 8 * 7);
+        let began = Instant::now();
+        let enough = limit / 8 * 7;
         if on_disk(&tables) <= limit / 16 * 15 || began < self.room.next_rewrite {
             return Ok((on_disk(&tables), None));
         }

@@ -11,7 +11,8 @@ const AT_SIGNS: [&str; 8] =
 ///
 /// Call it before the text is cut, because the first half of an address has no `@`.
 pub fn without_addresses(text: &str) -> String {
-    let (mut kept, mut rest) = (String::new(), text);
+    let mut kept = String::new();
+    let mut rest = text;
     while let Some((before, after)) = split_at_sign(rest) {
         let is_quoted = before.ends_with('"');
         let quoted = before.trim_end_matches('"').rsplit_once('"');

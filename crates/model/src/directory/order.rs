@@ -246,7 +246,8 @@ mod tests {
     #[test]
     fn every_part_of_a_selection_narrows_it_down() {
         let [acme, globex] = ["acme", "globex"].map(|name| name.parse::<Tenant>().unwrap());
-        let (domain, google) = ("gmail.com".parse().unwrap(), Provider::new("google"));
+        let domain = "gmail.com".parse().unwrap();
+        let google = Provider::new("google");
         let mail = |tenant, provider| Selectable {
             tenant,
             campaign: "spring",

@@ -66,9 +66,11 @@ impl Reply {
     pub fn without_recipient(&self, recipient: &Address) -> Self {
         let text = without_addresses(&self.text);
         let local = recipient.local().trim_matches('"').to_ascii_lowercase();
-        let (mut kept, mut end) = (String::new(), 0);
+        let mut kept = String::new();
+        let mut end = 0;
         for (start, _) in text.to_ascii_lowercase().match_indices(&local) {
-            let (before, after) = (&text[..start], &text[start + local.len()..]);
+            let before = &text[..start];
+            let after = &text[start + local.len()..];
             let is_in_word =
                 before.ends_with(char::is_alphanumeric) || after.starts_with(char::is_alphanumeric);
             if !is_in_word && !local.is_empty() {

@@ -11,6 +11,7 @@ use crate::{Settings, SetupError};
 /// Refuses a limit of events above a quarter of the smallest server's storage. With as many
 /// replicas as servers, each server stores all data.
 pub(crate) fn check(settings: &Settings, smallest_storage: u64) -> Result<(), SetupError> {
-    let (events, quarter) = (settings.event_bytes, ByteSize(smallest_storage / 4));
+    let events = settings.event_bytes;
+    let quarter = ByteSize(smallest_storage / 4);
     if events <= quarter { Ok(()) } else { Err(SetupError::OverBudget { events, quarter }) }
 }

@@ -126,7 +126,8 @@ struct Collector {
 impl Collector {
     fn add(&mut self, answer: Answer) {
         let Answer { jsz, health, .. } = answer;
-        let (storage, status) = (jsz.config.max_storage, &mut self.status);
+        let storage = jsz.config.max_storage;
+        let status = &mut self.status;
         let smallest = status.smallest_storage.unwrap_or(u64::MAX);
         status.smallest_storage = Some(smallest.min(storage));
         let fullness = jsz.storage as f64 / storage.max(1) as f64;
@@ -145,7 +146,8 @@ impl Collector {
     fn into_status(self) -> Result<ClusterStatus, SetupError> {
         let Self { mut status, servers, cluster_size, can_write } = self;
         status.write_error.take_if(|_| can_write);
-        let (asked, size) = (servers.len(), cluster_size.max(1));
+        let asked = servers.len();
+        let size = cluster_size.max(1);
         match status.unreachable.take() {
             Some(error) if asked == 0 => return Err(error),
             Some(error) => status.unreachable = Some(error),
@@ -168,7 +170,8 @@ struct Answer {
 impl Answer {
     /// Fails if this server could lose acknowledged data.
     fn check_durable(&self, monitor: &str, settings: &Settings) -> Result<(), SetupError> {
-        let (monitor, version) = (monitor.to_owned(), &self.varz.version);
+        let monitor = monitor.to_owned();
+        let version = &self.varz.version;
         if !self.jsz.config.sync_always {
             return Err(SetupError::LazySync { monitor });
         }

@@ -27,9 +27,11 @@ impl Publisher {
         is_selected: IsSelected<'_>,
         at: Timestamp,
     ) -> Result<u64, QueueError> {
-        let (mut selected, began) = (0, Instant::now());
+        let mut selected = 0;
+        let began = Instant::now();
         for (lane, class) in self.lanes_of(Stage::Deferred) {
-            let (stream, schedules) = (lane.stream(class, Stage::Deferred), lane.schedules(class));
+            let stream = lane.stream(class, Stage::Deferred);
+            let schedules = lane.schedules(class);
             // Later schedules are the scan's own, or are mail that another suspension has sent back.
             // It would count them twice, and might never end.
             let before = self.jetstream.get_stream(&stream).await;
@@ -136,7 +138,8 @@ impl Publisher {
 
 /// The jobs of a NATS message: a ready batch, a scheduled batch or a single job.
 pub(crate) fn jobs_of(message: &StreamMessage) -> Vec<(JobId, Bytes)> {
-    let (headers, payload) = (Some(&message.headers), &message.payload);
+    let headers = Some(&message.headers);
+    let payload = &message.payload;
     let batch = ready_batch::jobs(headers, payload)
         .or_else(|| scheduled_batch::jobs(headers, payload).map(|(_, jobs)| jobs));
     batch.unwrap_or_else(|| {

@@ -81,7 +81,8 @@ impl Calendar {
 
     /// Works off one page of each slot that is due. Returns whether there was any.
     async fn turn(&mut self) -> Result<bool, QueueError> {
-        let (name, now) = (self.lane.stream(self.class, Stage::Deferred), SystemClock.now());
+        let name = self.lane.stream(self.class, Stage::Deferred);
+        let now = SystemClock.now();
         if self.agenda.list_at <= now {
             let slots = self.list(&name).await?;
             self.agenda.set(&slots, now);

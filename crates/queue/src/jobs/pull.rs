@@ -122,7 +122,8 @@ impl Puller {
         reconnects: watch::Receiver<Timestamp>,
         settings: &Settings,
     ) -> Self {
-        let (stream, jobs) = (lane.stream(class, stage), lane.jobs(class, stage));
+        let stream = lane.stream(class, stage);
+        let jobs = lane.jobs(class, stage);
         Self {
             publisher: Arc::new(publisher),
             consumer: consumer::config(&jobs, stage, settings),
@@ -146,7 +147,8 @@ impl Puller {
         if *checked_connection == connection {
             return Ok(connection);
         }
-        let (jetstream, stream) = (&self.publisher.jetstream, self.stream());
+        let jetstream = &self.publisher.jetstream;
+        let stream = self.stream();
         let found = consumer::get_or_create(jetstream, &self.consumer, stream).await;
         let found = found.map_err(QueueError::from_request)?;
         let deliveries = found.cached_info().delivered.consumer_sequence;
@@ -250,7 +252,8 @@ impl Puller {
         let context = self.publisher.jetstream.clone();
         let message = jetstream::Message { message, context };
         let info = message.info().map_err(QueueError::from_request)?;
-        let (sequence, delivered) = (info.stream_sequence, info.delivered);
+        let sequence = info.stream_sequence;
+        let delivered = info.delivered;
         self.record_delivery(info.consumer_sequence);
         let stored_at = timestamp(info.published)?;
         let (message, acker) = message.split();
@@ -283,7 +286,8 @@ impl Puller {
 
     /// Decodes a message as a scheduled batch, a ready batch or a single job.
     fn contents(&self, message: &async_nats::Message, pulled: Pulled) -> PulledMessage {
-        let (headers, payload) = (message.headers.as_ref(), &message.payload);
+        let headers = message.headers.as_ref();
+        let payload = &message.payload;
         let requeuer = || Requeuer {
             publisher: Arc::clone(&self.publisher),
             subject: message.subject.to_string(),

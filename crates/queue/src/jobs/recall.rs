@@ -152,7 +152,8 @@ impl Waitlists {
             return Ok(Recalled { is_finished: true, ..Recalled::default() });
         }
         let mut recalled = Recalled::default();
-        let (next, waitlist) = (reader.take(jobs), reader.waitlist);
+        let next = reader.take(jobs);
+        let waitlist = reader.waitlist;
         let moved = join_all(next.iter().map(|one| self.make_due(&stream, waitlist, one))).await;
         let mut failure = None;
         for (listed, moved) in next.into_iter().zip(moved).rev() {
@@ -193,7 +194,8 @@ impl Waitlists {
         let jetstream = &self.publisher.jetstream;
         let (page, rest) = read_page(jetstream, &self.stream, &subject, 1, PAGE_SIZE).await?;
         reader.listed = page.iter().flat_map(|ticket| tickets::decode(&ticket.payload)).collect();
-        (reader.read_to, reader.has_more) = (page.last().map(|ticket| ticket.sequence), rest > 0);
+        reader.read_to = page.last().map(|ticket| ticket.sequence);
+        reader.has_more = rest > 0;
         Ok(())
     }
 

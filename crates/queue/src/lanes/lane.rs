@@ -122,7 +122,8 @@ impl Lane {
         match stage {
             Stage::Ready => vec![jobs],
             Stage::Deferred => {
-                let (tickets, slots) = (self.tickets(class), self.slots(class));
+                let tickets = self.tickets(class);
+                let slots = self.slots(class);
                 vec![self.schedules(class), self.indexes(class), tickets, slots, jobs]
             }
         }
@@ -219,7 +220,8 @@ mod tests {
 
     #[test]
     fn an_own_lane_names_its_provider_and_has_streams_of_every_kind() {
-        let (name, owner) = ("gmail".parse().unwrap(), "gmail.com".parse().unwrap());
+        let name = "gmail".parse().unwrap();
+        let owner = "gmail.com".parse().unwrap();
         let lane = Lane::own(&name, 1, &owner);
         assert_eq!(lane.owner(), Some(&owner));
         assert_eq!(lane.stages(), Stage::ALL);

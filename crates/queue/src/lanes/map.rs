@@ -94,7 +94,8 @@ fn heaviest<'a>(lanes: &'a [Lane], key: &str) -> &'a Lane {
 
 /// The current lane of `key`, then the lanes that it had when there were fewer, newest first.
 fn current_and_former<'a>(lanes: &'a [Lane], key: &str) -> Vec<&'a Lane> {
-    let (mut history, mut max) = (Vec::new(), None);
+    let mut history = Vec::new();
+    let mut max = None;
     for lane in lanes {
         let weight = weight(lane.key(), key);
         if max.is_none_or(|max| weight > max) {
@@ -136,10 +137,13 @@ mod tests {
 
     #[test]
     fn domains_spread_over_the_lanes_and_few_move_when_one_is_added() {
-        let (four, five) = (LaneMap::new(4, &[]), LaneMap::new(5, &[]));
-        let (mut sizes, mut moved): (HashMap<&Lane, u32>, u32) = (HashMap::new(), 0);
+        let four = LaneMap::new(4, &[]);
+        let five = LaneMap::new(5, &[]);
+        let mut sizes: HashMap<&Lane, u32> = HashMap::new();
+        let mut moved: u32 = 0;
         for number in 0..2000 {
-            let (domain, job) = (domain(number), JobId::fresh());
+            let domain = domain(number);
+            let job = JobId::fresh();
             *sizes.entry(four.lane(&domain, job)).or_default() += 1;
             moved += u32::from(four.lane(&domain, job) != five.lane(&domain, job));
         }
@@ -160,8 +164,10 @@ mod tests {
 
     #[test]
     fn few_jobs_move_when_a_lane_is_added() {
-        let (four, five) = (with_own(4), with_own(5));
-        let (mut sizes, mut moved): (HashMap<&Lane, u32>, u32) = (HashMap::new(), 0);
+        let four = with_own(4);
+        let five = with_own(5);
+        let mut sizes: HashMap<&Lane, u32> = HashMap::new();
+        let mut moved: u32 = 0;
         for _ in 0..2000 {
             let job = JobId::fresh();
             let lane = four.lane(&gmail(), job);
@@ -178,7 +184,8 @@ mod tests {
 
     #[test]
     fn a_providers_domains_share_its_lanes_and_no_other_domain_does() {
-        let (map, before) = (with_own(2), LaneMap::new(4, &[]));
+        let map = with_own(2);
+        let before = LaneMap::new(4, &[]);
         let job = JobId::fresh();
         let lane = map.lane(&"googlemail.com".parse().unwrap(), job);
         assert_eq!(lane, map.lane(&gmail(), job));
@@ -190,7 +197,9 @@ mod tests {
 
     #[test]
     fn candidate_lanes_include_former_lanes() {
-        let (now, then, at_first) = (with_own(5), with_own(2), LaneMap::new(4, &[]));
+        let now = with_own(5);
+        let then = with_own(2);
+        let at_first = LaneMap::new(4, &[]);
         let mut has_moved = HashSet::new();
         for _ in 0..100 {
             let job = JobId::fresh();
@@ -201,7 +210,8 @@ mod tests {
             has_moved.insert(now.lane(&gmail(), job) != then.lane(&gmail(), job));
         }
         assert_eq!(has_moved.len(), 2, "some jobs moved and some did not");
-        let (other, job) = (domain(1), JobId::fresh());
+        let other = domain(1);
+        let job = JobId::fresh();
         assert_eq!(now.candidate_lanes(&other, job), [now.lane(&other, job)]);
     }
 }

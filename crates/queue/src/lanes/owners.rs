@@ -52,7 +52,8 @@ fn distribute<'a>(lanes: &[&'a Lane], worker: &str, workers: &BTreeSet<String>) 
         .flat_map(|lane| workers.iter().map(|worker| (*lane, worker.as_str())))
         .collect();
     pairs.sort_by_cached_key(|(lane, worker)| Reverse(weight(worker, lane.key())));
-    let (lanes, workers) = (lanes.len().max(1), workers.len().max(1));
+    let lanes = lanes.len().max(1);
+    let workers = workers.len().max(1);
     let rounds = [
         ((workers / lanes).max(1), (lanes / workers).max(1)),
         (workers.div_ceil(lanes), lanes.div_ceil(workers)),
@@ -160,7 +161,8 @@ mod tests {
         let before = workers(4);
         let mut after = before.clone();
         after.remove("worker3");
-        let (had, has) = (assignment(8, &before), assignment(8, &after));
+        let had = assignment(8, &before);
+        let has = assignment(8, &after);
         let kept = |(had, has): (&Vec<String>, &Vec<String>)| {
             had.iter().filter(|lane| has.contains(lane)).count()
         };

@@ -41,7 +41,8 @@ impl Waitlist {
     /// Reads the last two tokens of a subject, or of a header's value.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut tokens = text.rsplit('.').map(Tag::parse);
-        let (tenant, cause) = (tokens.next()??, tokens.next()??);
+        let tenant = tokens.next()??;
+        let cause = tokens.next()??;
         Some(Self { cause, tenant })
     }
 }

@@ -53,7 +53,8 @@ pub(crate) async fn read_page(
     let to = format!("$JS.API.DIRECT.GET.{stream}");
     let asked = client.publish_with_reply(to, inbox, request.into()).await;
     asked.map_err(QueueError::from_request)?;
-    let (mut read, mut remaining) = (Vec::new(), 0);
+    let mut read = Vec::new();
+    let mut remaining = 0;
     loop {
         let answer = tokio::time::timeout(READ_TIMEOUT, answers.next()).await;
         let answer =

@@ -104,7 +104,8 @@ async fn publish_all(
     rest: &[Entry],
     last: &Entry,
 ) -> Result<(), QueueError> {
-    let (id, size) = (JobId::fresh().to_string(), rest.len() + 1);
+    let id = JobId::fresh().to_string();
+    let size = rest.len() + 1;
     let headers = |sequence: usize, entry: &Entry| {
         let mut headers = entry.headers.clone();
         headers.insert(NATS_BATCH_ID, id.as_str());

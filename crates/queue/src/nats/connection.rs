@@ -98,7 +98,9 @@ impl LastConnection {
             self.started_by = seen.filter(|_| is_new_server).or(self.started_by);
             self.first = connection;
         }
-        (self.connection, self.leads_to, self.candidate) = (connection, peer, None);
+        self.connection = connection;
+        self.leads_to = peer;
+        self.candidate = None;
         Some(self.first)
     }
 

@@ -107,7 +107,8 @@ impl Reader {
                     own.advance(&message)?;
                 }
                 request.extend_deadline();
-                (self.request, self.failures) = (Some((request, connection)), 0);
+                self.request = Some((request, connection));
+                self.failures = 0;
                 return Ok(message);
             }
             if !request.is_complete() {
@@ -120,7 +121,8 @@ impl Reader {
     async fn pull(&self) -> Result<(PullRequest, Connection), QueueError> {
         // At shutdown, callers give back what has arrived. They poll with `now_or_never`, which stops here.
         tokio::task::yield_now().await;
-        let (client, connection) = (self.jetstream.client(), self.connection().await?);
+        let client = self.jetstream.client();
+        let connection = self.connection().await?;
         let name = match &self.consumer {
             Consumer::Shared(name) => name,
             Consumer::Own(own) => &own.name,

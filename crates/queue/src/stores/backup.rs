@@ -171,7 +171,8 @@ impl Backup {
                 for (name, value) in &record.headers {
                     headers.insert(name.as_str(), value.as_str());
                 }
-                let (subject, payload) = (record.subject.clone(), record.payload.clone());
+                let subject = record.subject.clone();
+                let payload = record.payload.clone();
                 acknowledgements
                     .push(self.jetstream.publish_with_headers(subject, headers, payload).await?);
             }
@@ -226,7 +227,8 @@ mod tests {
 
     #[test]
     fn every_stream_is_copied_or_left_out_on_purpose() {
-        let (size, time) = (ByteSize(1 << 30), Duration::from_secs(3600));
+        let size = ByteSize(1 << 30);
+        let time = Duration::from_secs(3600);
         let settings = Settings {
             servers: Vec::new(),
             credentials_file: None,

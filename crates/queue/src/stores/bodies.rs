@@ -92,7 +92,8 @@ impl SharedBodies {
         expires_at: Timestamp,
         content: &Bytes,
     ) -> Result<String, PutError> {
-        let (day, bytes) = (day_number(expires_at), content.len());
+        let day = day_number(expires_at);
+        let bytes = content.len();
         self.shares.reserve(tenant, bytes as u64, self.bytes_of(tenant)).await?;
         let name = format!("{day}.{tenant}.{}.{bytes}", MessageId::fresh());
         let Err(error) = self.write(&name, content).await else {
@@ -150,7 +151,8 @@ impl SharedBodies {
 
     async fn write(&self, name: &str, content: &Bytes) -> Result<(), QueueError> {
         for (number, part) in content.chunks(PART_BYTES).enumerate() {
-            let (subject, payload) = (part_subject(name, number), content.slice_ref(part));
+            let subject = part_subject(name, number);
+            let payload = content.slice_ref(part);
             let part = Entry { subject, headers: HeaderMap::new(), payload };
             commit::publish_one(&self.jetstream, &part).await?;
         }

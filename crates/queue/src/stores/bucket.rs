@@ -138,8 +138,8 @@ impl Bucket {
     /// The revision and the bytes of a record. The bucket's leader answers, so they are never stale.
     pub async fn read(&self, key: &str) -> Result<Option<(u64, Bytes)>, QueueError> {
         let stream = self.jetstream.get_stream_no_info(format!("KV_{}", self.name)).await;
-        let (stream, subject) =
-            (stream.map_err(QueueError::from_request)?, format!("$KV.{}.{key}", self.name));
+        let stream = stream.map_err(QueueError::from_request)?;
+        let subject = format!("$KV.{}.{key}", self.name);
         match stream.get_last_raw_message_by_subject(&subject).await {
             Ok(message) => {
                 let is_stored =
@@ -198,14 +198,16 @@ impl Bucket {
         let (store, mut entries, bucket) = with_timeout(READ_TIMEOUT, self.open()).await??;
         let created_at = creation_time(&bucket);
         on_update(BucketUpdate::Opened { created_at });
-        let (mut listing, mut markers) = (Listing::default(), Vec::new());
+        let mut listing = Listing::default();
+        let mut markers = Vec::new();
         let mut is_current = bucket.state.messages == 0;
         while !is_current {
             let Some(entry) = with_timeout(READ_TIMEOUT, entries.next()).await? else {
                 return Ok(0);
             };
             let entry = entry.map_err(QueueError::from_request)?;
-            (is_current, listing.last_revision) = (entry.seen_current, entry.revision);
+            is_current = entry.seen_current;
+            listing.last_revision = entry.revision;
             listing.keys.insert(entry.key.clone());
             if entry.operation != Operation::Put && entry.revision < old_below {
                 markers.push((entry.key.clone(), entry.revision));

@@ -207,8 +207,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn expired_cancellations_are_removed() {
-        let (mut cache, retention, mut now) =
-            (CancellationCache::default(), Duration::from_secs(60), Instant::now());
+        let mut cache = CancellationCache::default();
+        let retention = Duration::from_secs(60);
+        let mut now = Instant::now();
         for number in 0..100_000 {
             now += Duration::from_millis(10);
             cache.insert(number.to_string(), now, retention);
@@ -221,8 +222,9 @@ mod tests {
     /// This happens when the bucket is reloaded after an outage.
     #[test]
     fn inserting_known_keys_causes_no_sweep() {
-        let (mut cache, now, retention) =
-            (CancellationCache::default(), Instant::now(), Duration::from_secs(60));
+        let mut cache = CancellationCache::default();
+        let now = Instant::now();
+        let retention = Duration::from_secs(60);
         let many = 64 * FIRST_SWEEP;
         for number in 0..many {
             cache.insert(number.to_string(), now, retention);

@@ -55,7 +55,8 @@ pub struct DmarcStore {
 impl DmarcStore {
     /// The record of a domain with its revision. Empty, with the revision 0, if there is none.
     pub async fn read(&self, tenant: &Tenant, domain: &Domain) -> Result<(Bytes, u64), QueueError> {
-        let (stream, subject) = (self.open().await?, subject(tenant, domain));
+        let stream = self.open().await?;
+        let subject = subject(tenant, domain);
         match stream.get_last_raw_message_by_subject(&subject).await {
             Ok(message) => Ok((message.payload, message.sequence)),
             Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => {
@@ -87,7 +88,8 @@ impl DmarcStore {
         tenant: &Tenant,
         has: impl Fn(&Domain) -> bool,
     ) -> Result<(), QueueError> {
-        let (stream, prefix) = (self.open().await?, format!("dmarc.{tenant}."));
+        let stream = self.open().await?;
+        let prefix = format!("dmarc.{tenant}.");
         let subjects = stream.info_with_subjects(format!("{prefix}*")).await;
         let subjects = subjects.map_err(QueueError::from_request)?.try_collect();
         let subjects: Vec<(String, usize)> = subjects.await.map_err(QueueError::from_request)?;

@@ -273,7 +273,8 @@ impl EventReader {
         QueueError,
     > {
         let events = self.stream_info().await?;
-        let (created_at, last) = (creation_time(&events), events.state.last_sequence);
+        let created_at = creation_time(&events);
+        let last = events.state.last_sequence;
         let after = |sequence| Since::Cursor(Cursor { created_at, sequence });
         let since = match since {
             Since::Now => after(last),
@@ -286,7 +287,8 @@ impl EventReader {
         let batches = messages.map(move |message| {
             let message = message?;
             let info = message.info().map_err(QueueError::from_request)?;
-            let (sequence, stored_at) = (info.stream_sequence, timestamp(info.published)?);
+            let sequence = info.stream_sequence;
+            let stored_at = timestamp(info.published)?;
             Ok(RecordedBatch {
                 cursor: Cursor { created_at, sequence },
                 stored_at,

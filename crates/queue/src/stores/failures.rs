@@ -130,7 +130,8 @@ impl Failures {
 
     /// All stored failures of `message`, the oldest first.
     pub async fn of(&self, message: MessageId) -> Result<Vec<StoredFailure>, QueueError> {
-        let (stream, subject) = (self.open_stream().await?, subject(&message.to_string()));
+        let stream = self.open_stream().await?;
+        let subject = subject(&message.to_string());
         let mut failures: Vec<StoredFailure> = Vec::new();
         loop {
             let next = failures.last().map_or(1, |last| last.number + 1);

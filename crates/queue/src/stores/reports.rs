@@ -145,7 +145,8 @@ impl Reports {
         let mut subjects: Vec<(String, usize)> = subjects.map_err(QueueError::from_request)?;
         subjects.sort_by_cached_key(|(subject, count)| Reverse(size_in(subject) * *count as u64));
         for (subject, count) in subjects {
-            let (count, size) = (count as u64, size_in(&subject));
+            let count = count as u64;
+            let size = size_in(&subject);
             let removed = count.div_ceil(4);
             let purged = stream.purge().filter(subject).keep(count - removed).await;
             purged.map_err(QueueError::from_request)?;

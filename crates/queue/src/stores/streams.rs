@@ -278,7 +278,8 @@ async fn check_orphans(jetstream: &jetstream::Context, lanes: &LaneMap) -> Resul
     while let Some(stream) = streams.next().await {
         let asset = |problem| SetupError::Asset { what: "the list of streams".to_owned(), problem };
         let stream = stream.map_err(|error| asset(error.to_string()))?;
-        let (name, messages) = (stream.config.name, stream.state.messages);
+        let name = stream.config.name;
+        let messages = stream.state.messages;
         if is_lane(&name) && messages > 0 && !known.contains(&name) {
             return Err(SetupError::OrphanedLane { stream: name, messages });
         }

@@ -156,7 +156,8 @@ async fn read(
     let stream = jetstream.get_stream(SUPPRESSIONS).await;
     let stream = stream.map_err(QueueError::from_request)?;
     let info = stream.cached_info();
-    let (created_at, last) = (creation_time(info), info.state.last_sequence);
+    let created_at = creation_time(info);
+    let last = info.state.last_sequence;
     // Also start over if the server has lost its latest changes: it will reuse their sequences.
     if position.created_at != Some(created_at) || position.sequence > info.state.last_sequence {
         on_update(SuppressionUpdate::Reset);
@@ -178,7 +179,8 @@ async fn read(
         };
         let message = next.ok_or_else(|| QueueError::from_request("the reader has ended"))??;
         let info = message.info().map_err(QueueError::from_request)?;
-        let (sequence, pending) = (info.stream_sequence, info.pending);
+        let sequence = info.stream_sequence;
+        let pending = info.pending;
         if let Some(id) = message.subject.strip_prefix(SHARD).and_then(ShardId::parse) {
             let stored = StoredShard { revision: sequence, bytes: message.message.payload };
             on_update(SuppressionUpdate::Shard { id, stored });

@@ -80,7 +80,8 @@ impl Usage {
 }
 
 fn stream_usage(info: &Info) -> StreamUsage {
-    let (bytes, limit) = (info.state.bytes, info.config.max_bytes);
+    let bytes = info.state.bytes;
+    let limit = info.config.max_bytes;
     StreamUsage {
         name: info.config.name.clone(),
         bytes,

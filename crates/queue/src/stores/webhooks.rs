@@ -82,7 +82,8 @@ impl Outbox {
     /// The outbox and the size that a request's subject names.
     fn of(subject: &str) -> Option<(Self, OutboxSize)> {
         let mut tokens = subject.split('.').skip(1);
-        let (tenant, webhook) = (tokens.next()?.parse().ok()?, tokens.next()?.parse().ok()?);
+        let tenant = tokens.next()?.parse().ok()?;
+        let webhook = tokens.next()?.parse().ok()?;
         let size = tokens.nth(1)?;
         let (bytes, requests) = size.split_once('x').unwrap_or((size, "1"));
         let size = OutboxSize { requests: requests.parse().ok()?, bytes: bytes.parse().ok()? };
@@ -170,7 +171,8 @@ impl Outboxes {
                     .await?;
             }
         }
-        let (client, id) = (self.jetstream.client(), outbox.webhook.to_string());
+        let client = self.jetstream.client();
+        let id = outbox.webhook.to_string();
         if let Err(error) = client.publish(NOTICES, id.into()).await {
             tracing::debug!(%error, "new webhook requests not announced");
         }
@@ -225,10 +227,12 @@ impl Outboxes {
         &self,
         outbox: &Outbox,
     ) -> Result<Option<(WaitingRequest, Timestamp)>, QueueError> {
-        let (stream, subjects) = (self.open().await?, outbox.subject("request.*"));
+        let stream = self.open().await?;
+        let subjects = outbox.subject("request.*");
         match stream.get_first_raw_message_by_subject(subjects, 1).await {
             Ok(found) => {
-                let (number, payload) = (found.sequence, found.payload);
+                let number = found.sequence;
+                let payload = found.payload;
                 Ok(Some((WaitingRequest { number, payload }, timestamp(found.time)?)))
             }
             Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => Ok(None),

@@ -163,7 +163,8 @@ mod tests {
 
     #[test]
     fn a_cause_is_listed_once_it_has_lasted_and_ends_with_it() {
-        let (mut board, delay) = (Board::default(), NATS_DOWN.delay.as_secs());
+        let mut board = Board::default();
+        let delay = NATS_DOWN.delay.as_secs();
         board.set(CHECK, [down()], at(0));
         let early = board.list(at(delay - 1));
         assert!(early.current.is_empty() && early.lets_mail_flow());
@@ -189,7 +190,8 @@ mod tests {
 
     #[test]
     fn a_failed_check_keeps_only_what_was_listed() {
-        let (mut board, old) = (Board::default(), SOURCE_DOWN.about("a", "Down.").since(at(0)));
+        let mut board = Board::default();
+        let old = SOURCE_DOWN.about("a", "Down.").since(at(0));
         board.set(CHECK, [old.clone(), down()], at(1000));
         board.keep_listed(&CHECK, at(1001));
         assert_eq!(board.list(at(2000)).current, [old]);
@@ -197,7 +199,8 @@ mod tests {
 
     #[test]
     fn processes_that_see_the_same_cause_share_a_problem_until_they_fall_silent() {
-        let (mut board, source) = (Board::default(), SOURCE_DOWN.about("eu-1", "Down."));
+        let mut board = Board::default();
+        let source = SOURCE_DOWN.about("eu-1", "Down.");
         board.set(Origin::Process("a".into()), [source.clone().since(at(0))], at(1000));
         board.set(Origin::Process("b".into()), [source.critical().since(at(9))], at(1000));
         let list = board.list(at(1001));
@@ -209,8 +212,8 @@ mod tests {
 
     #[test]
     fn a_restart_does_not_end_a_block() {
-        let (block, worker) =
-            (SOURCE_BLOCKED.about("eu-1", "Refused."), Origin::Process("a".into()));
+        let block = SOURCE_BLOCKED.about("eu-1", "Refused.");
+        let worker = Origin::Process("a".into());
         let has_ended = |board: &mut Board, now: Timestamp| {
             ProblemList { is_complete: true, ..board.list(now) }.has_ended(&block.id())
         };

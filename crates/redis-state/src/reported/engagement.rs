@@ -36,8 +36,9 @@ impl History {
         link: &[u8],
         at: Timestamp,
     ) -> Result<(), HistoryError> {
-        let (key, at, ttl) =
-            (self.inner.keys.clicks(job), at.as_millisecond(), milliseconds(CLICK_TTL));
+        let key = self.inner.keys.clicks(job);
+        let at = at.as_millisecond();
+        let ttl = milliseconds(CLICK_TTL);
         let mut note = redis::pipe();
         note.cmd("ZADD").arg(&key).arg(at).arg(link).ignore();
         note.cmd("ZREMRANGEBYSCORE").arg(&key).arg(0).arg(at.saturating_sub_unsigned(ttl)).ignore();
@@ -52,7 +53,8 @@ impl History {
         at: Timestamp,
         within: Duration,
     ) -> Result<usize, HistoryError> {
-        let (at, within) = (at.as_millisecond(), milliseconds(within));
+        let at = at.as_millisecond();
+        let within = milliseconds(within);
         let mut count = redis::pipe();
         count.cmd("ZCOUNT").arg(self.inner.keys.clicks(job));
         count.arg(at.saturating_sub_unsigned(within)).arg(at.saturating_add_unsigned(within));

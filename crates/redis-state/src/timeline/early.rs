@@ -47,7 +47,8 @@ pub(super) fn unpack(tenant: &Tenant, job: JobId, value: &[u8]) -> Result<Fields
         let (size, block) = value.strip_prefix(&[VERSION])?.split_first_chunk()?;
         let size = (u32::from_be_bytes(*size) as usize).min(block.len() * MAX_RATIO);
         let plain = decompress_with_dict(block, size, &dictionary(tenant, job));
-        let (mut plain, mut fields) = (Bytes::from(plain.ok()?), Fields::new());
+        let mut plain = Bytes::from(plain.ok()?);
+        let mut fields = Fields::new();
         while !plain.is_empty() {
             fields.insert(next_part(&mut plain)?, next_part(&mut plain)?);
         }
@@ -73,7 +74,8 @@ mod tests {
 
     #[test]
     fn a_stored_value_stays_readable() {
-        let (tenant, job) = ("acme".parse().unwrap(), JobId::from_bytes([7; 16]));
+        let tenant = "acme".parse().unwrap();
+        let job = JobId::from_bytes([7; 16]);
         let fields = Fields::from([(
             ":1:delivered".into(),
             format!("{job} acme - gsmtp, ann@gmail.com, at last").into(),
@@ -84,7 +86,8 @@ mod tests {
 
     #[test]
     fn a_damaged_value_is_refused() {
-        let (tenant, job) = ("acme".parse().unwrap(), JobId::fresh());
+        let tenant = "acme".parse().unwrap();
+        let job = JobId::fresh();
         let fields = Fields::from([(":1:delivered".into(), format!("{job} by acme").into())]);
         let value = pack(&tenant, job, &fields);
         assert_eq!(unpack(&tenant, job, &value).unwrap(), fields);

@@ -61,7 +61,8 @@ impl History {
     /// Deletes all timelines of `tenant` that this handle is [`hiding`](Self::hiding). It looks at every key in Redis,
     /// so give it a timeout.
     pub async fn delete_erased(&self, tenant: &Tenant) -> Result<(), HistoryError> {
-        let (pattern, mut cursor) = (self.inner.keys.timelines(tenant), 0);
+        let pattern = self.inner.keys.timelines(tenant);
+        let mut cursor = 0;
         loop {
             let mut scan = redis::pipe();
             scan.cmd("SCAN").arg(cursor).arg("MATCH").arg(&pattern);

@@ -52,7 +52,8 @@ impl History {
         tenant: &Tenant,
         jobs: &[JobId],
     ) -> Result<Vec<(JobId, Timeline)>, HistoryError> {
-        let (keys, mut read) = (&self.inner.keys, redis::pipe());
+        let keys = &self.inner.keys;
+        let mut read = redis::pipe();
         for job in jobs {
             read.get(keys.early_events(tenant, *job));
             read.hgetall(keys.job(tenant, *job));

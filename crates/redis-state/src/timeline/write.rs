@@ -31,7 +31,8 @@ impl History {
 
     async fn append_part(&self, sorted: &[&TimelineEntry]) -> Result<(), HistoryError> {
         let mut commands = redis::pipe();
-        let (mut long, mut early_by_job) = (Vec::new(), Vec::new());
+        let mut long = Vec::new();
+        let mut early_by_job = Vec::new();
         let of_one_message =
             sorted.chunk_by(|a, b| (a.message, &a.tenant) == (b.message, &b.tenant));
         for message in of_one_message {
@@ -131,7 +132,8 @@ impl History {
 
     /// Gives both parts of a job's timeline the TTL for its new `entries`, which are sorted by attempt.
     fn renew(&self, commands: &mut Pipeline, entries: &[&TimelineEntry]) {
-        let (keys, last) = (&self.inner.keys, entries[entries.len() - 1]);
+        let keys = &self.inner.keys;
+        let last = entries[entries.len() - 1];
         // Writing early events sets their TTL.
         let early =
             (last.attempt > early::LAST_ATTEMPT).then(|| keys.early_events(&last.tenant, last.job));

@@ -13,8 +13,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 #[tokio::test]
 async fn a_message_causes_one_bounce_mail_an_hour() {
     let server = RedisServer::start();
-    let (one, another) = (history(&server), history(&server));
-    let (message, other) = (MessageId::fresh(), MessageId::fresh());
+    let one = history(&server);
+    let another = history(&server);
+    let message = MessageId::fresh();
+    let other = MessageId::fresh();
     let expected = |until| BounceMailClaim { until, next_in: HOUR };
     let rounded = |claim: BounceMailClaim| BounceMailClaim {
         // Some milliseconds have passed.

@@ -11,8 +11,10 @@ use crate::server::RedisServer;
 #[tokio::test]
 async fn a_completion_record_gives_back_the_event_that_ended_the_job() {
     let server = RedisServer::start();
-    let (history, elsewhere) = (history(&server), history(&server));
-    let (ended, other) = (JobId::fresh(), JobId::fresh());
+    let elsewhere = history(&server);
+    let history = history(&server);
+    let ended = JobId::fresh();
+    let other = JobId::fresh();
     history.mark_done(ended, b"\0delivered\r\n", Duration::from_secs(60)).await.unwrap();
     let event = elsewhere.done(ended).await.unwrap();
     assert_eq!(event, Some(Bytes::from_static(b"\0delivered\r\n")));
@@ -32,8 +34,10 @@ async fn a_completion_record_has_the_given_ttl() {
 #[tokio::test]
 async fn the_first_completion_record_wins() {
     let server = RedisServer::start();
-    let (history, elsewhere) = (history(&server), history(&server));
-    let (job, ttl) = (JobId::fresh(), Duration::from_secs(60));
+    let elsewhere = history(&server);
+    let history = history(&server);
+    let job = JobId::fresh();
+    let ttl = Duration::from_secs(60);
     assert_eq!(history.mark_done(job, b"delivered", ttl).await.unwrap(), None);
     for process in [elsewhere, history] {
         let earlier = process.mark_done(job, b"expired", ttl).await.unwrap();
@@ -46,7 +50,9 @@ async fn the_first_completion_record_wins() {
 async fn own_completions_are_known_without_redis() {
     let mut server = RedisServer::start();
     let history = history(&server);
-    let (before, meanwhile, other) = (JobId::fresh(), JobId::fresh(), JobId::fresh());
+    let before = JobId::fresh();
+    let meanwhile = JobId::fresh();
+    let other = JobId::fresh();
     let ttl = Duration::from_secs(60);
     history.mark_done(before, b"delivered", ttl).await.unwrap();
     server.kill();
@@ -62,8 +68,11 @@ async fn own_completions_are_known_without_redis() {
 #[tokio::test]
 async fn an_emptied_record_still_says_that_its_job_has_ended() {
     let server = RedisServer::start();
-    let (worker, elsewhere) = (history(&server), history(&server));
-    let (job, other, ttl) = (JobId::fresh(), JobId::fresh(), Duration::from_secs(600));
+    let worker = history(&server);
+    let elsewhere = history(&server);
+    let job = JobId::fresh();
+    let other = JobId::fresh();
+    let ttl = Duration::from_secs(600);
     worker.mark_done(job, b"delivered", ttl).await.unwrap();
     elsewhere.empty_completions(&[job, other]).await.unwrap();
     assert_eq!(elsewhere.done(job).await.unwrap(), Some(Bytes::new()));

@@ -10,8 +10,10 @@ use crate::server::RedisServer;
 #[tokio::test]
 async fn a_full_redis_still_returns_completion_records() {
     let server = RedisServer::start();
-    let (writes, reads) = (history(&server), history(&server));
-    let (ended, ttl) = (JobId::fresh(), Duration::from_secs(60));
+    let writes = history(&server);
+    let reads = history(&server);
+    let ended = JobId::fresh();
+    let ttl = Duration::from_secs(60);
     writes.mark_done(ended, b"delivered", ttl).await.unwrap();
     let () = server.run("CONFIG SET maxmemory 1").await;
     for _ in 0..3 {

@@ -14,7 +14,8 @@ const OTHER_REQUEST: KeyUse = KeyUse { fingerprint: [8; 32], day: DAY };
 #[tokio::test]
 async fn a_key_is_fresh_once_and_unfinished_until_it_is_completed() {
     let server = RedisServer::start();
-    let (history, acme) = (history(&server), tenant("acme"));
+    let history = history(&server);
+    let acme = tenant("acme");
     let claim = async |request| history.claim(&acme, KEY, request).await.unwrap();
     assert_eq!(claim(&REQUEST).await, Claim::Fresh);
     assert_eq!(claim(&REQUEST).await, Claim::Unfinished(DAY));
@@ -27,7 +28,8 @@ async fn a_key_is_fresh_once_and_unfinished_until_it_is_completed() {
 #[tokio::test]
 async fn a_different_request_conflicts_and_does_not_change_the_key() {
     let server = RedisServer::start();
-    let (history, acme) = (history(&server), tenant("acme"));
+    let history = history(&server);
+    let acme = tenant("acme");
     let claim = async |request| history.claim(&acme, KEY, request).await.unwrap();
     assert_eq!(claim(&REQUEST).await, Claim::Fresh);
     assert_eq!(claim(&OTHER_REQUEST).await, Claim::Conflict);
@@ -41,7 +43,8 @@ async fn a_different_request_conflicts_and_does_not_change_the_key() {
 async fn tenants_do_not_share_keys() {
     let server = RedisServer::start();
     let history = history(&server);
-    let (acme, globex) = (tenant("acme"), tenant("globex"));
+    let acme = tenant("acme");
+    let globex = tenant("globex");
     history.complete(&acme, KEY, &REQUEST).await.unwrap();
     let claimed = history.claim(&globex, KEY, &OTHER_REQUEST).await.unwrap();
     assert_eq!(claimed, Claim::Fresh);
@@ -52,7 +55,8 @@ async fn tenants_do_not_share_keys() {
 #[tokio::test]
 async fn one_of_twenty_concurrent_claims_wins() {
     let server = RedisServer::start();
-    let (history, acme) = (history(&server), tenant("acme"));
+    let history = history(&server);
+    let acme = tenant("acme");
     let claims = (0..20).map(|_| history.claim(&acme, KEY, &REQUEST));
     let mut first = 0;
     for claim in futures_util::future::join_all(claims).await {
@@ -70,7 +74,8 @@ async fn one_of_twenty_concurrent_claims_wins() {
 #[tokio::test]
 async fn a_key_is_remembered_for_more_than_a_day() {
     let server = RedisServer::start();
-    let (history, acme) = (history(&server), tenant("acme"));
+    let history = history(&server);
+    let acme = tenant("acme");
     let left = async || {
         let ask = format!("PTTL {{test}}:idem:acme:{KEY}");
         let left: u64 = server.run(&ask).await;

@@ -8,8 +8,11 @@ use crate::server::RedisServer;
 #[tokio::test]
 async fn other_processes_that_did_not_end_an_attempt_are_counted() {
     let server = RedisServer::start();
-    let (first, second, third) = (history(&server), history(&server), history(&server));
-    let (job, other) = (JobId::fresh(), JobId::fresh());
+    let first = history(&server);
+    let second = history(&server);
+    let third = history(&server);
+    let job = JobId::fresh();
+    let other = JobId::fresh();
     assert_eq!(first.begin_attempt(job).await.unwrap(), 0);
     assert_eq!(second.begin_attempt(job).await.unwrap(), 1);
     assert_eq!(third.begin_attempt(job).await.unwrap(), 2);
@@ -33,7 +36,8 @@ async fn a_process_does_not_count_its_own_attempts() {
 #[tokio::test]
 async fn an_attempt_that_did_not_begin_is_not_counted() {
     let server = RedisServer::start();
-    let (first, second) = (history(&server), history(&server));
+    let first = history(&server);
+    let second = history(&server);
     let job = JobId::fresh();
     first.begin_attempt(job).await.unwrap();
     first.withdraw_attempt(job).await.unwrap();

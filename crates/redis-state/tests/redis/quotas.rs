@@ -28,7 +28,8 @@ async fn spend(history: &History, spending: Spending<'_>) -> (Spent, u64) {
 #[tokio::test]
 async fn a_day_has_room_for_its_quota() {
     let server = RedisServer::start();
-    let (one, other) = (history(&server), history(&server));
+    let one = history(&server);
+    let other = history(&server);
     let acme = tenant("acme");
     assert_eq!(spend(&one, spending(&acme, 6)).await, (Spent::Granted(6), 6));
     let too_many = spend(&other, spending(&acme, 5)).await;
@@ -45,7 +46,8 @@ async fn a_day_has_room_for_its_quota() {
 #[tokio::test]
 async fn a_repeated_message_is_counted_once() {
     let server = RedisServer::start();
-    let (history, acme) = (history(&server), tenant("acme"));
+    let history = history(&server);
+    let acme = tenant("acme");
     let message = Spending { repeatable: Some(MessageId::fresh()), ..spending(&acme, 6) };
     assert_eq!(spend(&history, message).await, (Spent::Granted(6), 6));
     // A refunded message counts again when it is submitted again.
@@ -62,7 +64,8 @@ async fn a_repeated_message_is_counted_once() {
 #[tokio::test]
 async fn a_charge_that_a_concurrent_call_relies_on_is_not_refunded() {
     let server = RedisServer::start();
-    let (history, acme) = (history(&server), tenant("acme"));
+    let history = history(&server);
+    let acme = tenant("acme");
     let other = Spending { per_day: 2000, per_second: 1, ..spending(&acme, 1) };
     let message = Spending { repeatable: Some(MessageId::fresh()), count: 1000, ..other };
     assert_eq!(spend(&history, message).await.0, Spent::Granted(1000));
@@ -78,7 +81,8 @@ async fn a_charge_that_a_concurrent_call_relies_on_is_not_refunded() {
 #[tokio::test]
 async fn a_refund_after_a_wipe_adds_no_quota() {
     let server = RedisServer::start();
-    let (history, acme) = (history(&server), tenant("acme"));
+    let history = history(&server);
+    let acme = tenant("acme");
     spend(&history, spending(&acme, 9)).await;
     server.run::<()>("FLUSHALL").await;
     spend(&history, spending(&acme, 1)).await;
@@ -90,7 +94,8 @@ async fn a_refund_after_a_wipe_adds_no_quota() {
 #[tokio::test]
 async fn spending_without_redis_is_counted_later() {
     let server = RedisServer::start();
-    let (history, acme) = (history(&server), tenant("acme"));
+    let history = history(&server);
+    let acme = tenant("acme");
     let after_a_wipe = Spending { known: 5, uncounted: 3, ..spending(&acme, 1) };
     assert_eq!(spend(&history, after_a_wipe).await, (Spent::Granted(1), 9));
     // Redis ignores the outdated count of a later caller.
@@ -101,7 +106,8 @@ async fn spending_without_redis_is_counted_later() {
 #[tokio::test]
 async fn a_second_has_room_for_its_quota() {
     let server = RedisServer::start();
-    let (history, acme) = (history(&server), tenant("acme"));
+    let history = history(&server);
+    let acme = tenant("acme");
     // So slow that no pause of the machine lets another message through.
     let message = |count| Spending { per_day: 0, per_second: 1, ..spending(&acme, count) };
     let (granted, _) = spend(&history, message(1000)).await;
@@ -117,7 +123,8 @@ async fn a_second_has_room_for_its_quota() {
 #[tokio::test]
 async fn unsent_messages_do_not_use_the_quota_per_second() {
     let server = RedisServer::start();
-    let (history, acme) = (history(&server), tenant("acme"));
+    let history = history(&server);
+    let acme = tenant("acme");
     // So slow that no pause of the machine lets another message through.
     let message = Spending { per_day: 0, per_second: 1, ..spending(&acme, 1000) };
     for _ in 0..3 {

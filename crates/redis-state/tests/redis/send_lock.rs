@@ -12,8 +12,10 @@ const TTL: Duration = Duration::from_secs(30);
 #[tokio::test]
 async fn only_one_process_gets_the_send_lock() {
     let server = RedisServer::start();
-    let (one, another) = (history(&server), history(&server));
-    let (job, other) = (JobId::fresh(), JobId::fresh());
+    let one = history(&server);
+    let another = history(&server);
+    let job = JobId::fresh();
+    let other = JobId::fresh();
     assert!(one.acquire_send_lock(job, TTL).await.unwrap());
     assert!(!another.acquire_send_lock(job, TTL).await.unwrap());
     assert!(another.acquire_send_lock(other, TTL).await.unwrap());
@@ -28,7 +30,8 @@ async fn only_one_process_gets_the_send_lock() {
 #[tokio::test]
 async fn the_send_lock_of_an_ended_job_is_refused() {
     let server = RedisServer::start();
-    let (one, another) = (history(&server), history(&server));
+    let one = history(&server);
+    let another = history(&server);
     let job = JobId::fresh();
     one.mark_done(job, b"delivered", Duration::from_secs(60)).await.unwrap();
     assert!(!one.acquire_send_lock(job, TTL).await.unwrap());
@@ -38,7 +41,8 @@ async fn the_send_lock_of_an_ended_job_is_refused() {
 #[tokio::test]
 async fn only_its_owner_releases_a_send_lock() {
     let server = RedisServer::start();
-    let (owner, former) = (history(&server), history(&server));
+    let owner = history(&server);
+    let former = history(&server);
     let job = JobId::fresh();
     assert!(owner.acquire_send_lock(job, TTL).await.unwrap());
     former.release_send_lock(job).await.unwrap();
@@ -48,7 +52,8 @@ async fn only_its_owner_releases_a_send_lock() {
 #[tokio::test]
 async fn a_send_lock_takes_no_script_and_ends_with_its_job() {
     let server = RedisServer::start();
-    let (history, job) = (history(&server), JobId::fresh());
+    let history = history(&server);
+    let job = JobId::fresh();
     assert!(history.acquire_send_lock(job, TTL).await.unwrap());
     history.mark_done(job, b"delivered", TTL).await.unwrap();
     let keys: Vec<String> = server.run("KEYS *").await;

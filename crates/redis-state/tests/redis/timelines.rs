@@ -14,7 +14,8 @@ const WEEK: i64 = 7 * 86_400;
 async fn a_timeline_is_in_order_of_time() {
     let server = RedisServer::start();
     let history = history(&server);
-    let (message, job) = (MessageId::fresh(), JobId::fresh());
+    let message = MessageId::fresh();
+    let job = JobId::fresh();
     for batch in [vec![3, 1], vec![2, 3], vec![1]] {
         let entries: Vec<_> = batch.into_iter().map(|second| entry(message, job, second)).collect();
         history.append(&entries).await.unwrap();
@@ -28,7 +29,8 @@ async fn a_timeline_is_in_order_of_time() {
 async fn an_event_id_of_any_form_is_kept_apart_from_the_others() {
     let server = RedisServer::start();
     let history = history(&server);
-    let (message, job) = (MessageId::fresh(), JobId::fresh());
+    let message = MessageId::fresh();
+    let job = JobId::fresh();
     let ids = ["m", "", ":1:deferred", &format!("{job}:1:deferred"), &format!("{job}m")];
     for (second, id) in (1..).zip(ids) {
         let event_id = id.to_owned();
@@ -44,8 +46,11 @@ async fn an_event_id_of_any_form_is_kept_apart_from_the_others() {
 async fn a_timeline_of_an_earlier_version_is_read_and_continued() {
     let server = RedisServer::start();
     let history = history(&server);
-    let (message, job) = (MessageId::from_bytes([b'm'; 16]), JobId::fresh());
-    let (hash, id, time) = (format!("{{test}}:job:acme:{job}"), "m".repeat(16), "\0".repeat(8));
+    let message = MessageId::from_bytes([b'm'; 16]);
+    let job = JobId::fresh();
+    let hash = format!("{{test}}:job:acme:{job}");
+    let id = "m".repeat(16);
+    let time = "\0".repeat(8);
     let _: i64 =
         server.run(&format!("HSET {hash} m {id} :0:deferred {time}0 :1:deferred {time}1")).await;
     let read = async || history.job(&tenant("acme"), job).await.unwrap().unwrap();
@@ -74,7 +79,8 @@ async fn processes_that_write_to_one_timeline_at_once_lose_no_event() {
 async fn a_late_event_renews_the_early_ones() {
     let server = RedisServer::start();
     let history = history(&server);
-    let (message, job) = (MessageId::fresh(), JobId::fresh());
+    let message = MessageId::fresh();
+    let job = JobId::fresh();
     history.append(&[entry(message, job, 1)]).await.unwrap();
     let _: i64 = server.run(&format!("EXPIRE {{test}}:log:acme:{job} 600")).await;
     history.append(&[entry(message, job, 9)]).await.unwrap();
@@ -107,7 +113,8 @@ async fn a_message_finds_its_first_job_without_a_list() {
     let server = RedisServer::start();
     let history = history(&server);
     let message = MessageId::fresh();
-    let (first, second) = (message.first_job_id(), JobId::fresh());
+    let first = message.first_job_id();
+    let second = JobId::fresh();
     let jobs = async || history.jobs(&tenant("acme"), message).await.unwrap();
     assert_eq!(jobs().await, [first], "the first job id derives from the message id");
     history.append(&[entry(message, first, 2)]).await.unwrap();
@@ -122,7 +129,8 @@ async fn a_message_finds_its_first_job_without_a_list() {
 async fn another_tenants_ids_are_simply_not_found() {
     let server = RedisServer::start();
     let history = history(&server);
-    let (message, job) = (MessageId::fresh(), JobId::fresh());
+    let message = MessageId::fresh();
+    let job = JobId::fresh();
     history.append(&[entry(message, job, 1)]).await.unwrap();
     assert_eq!(history.job(&tenant("other"), job).await.unwrap(), None);
     let jobs = async |name| history.jobs(&tenant(name), message).await.unwrap();
@@ -148,7 +156,8 @@ async fn a_message_to_very_many_lists_its_first_thousand_jobs() {
 async fn a_long_timeline_keeps_both_ends() {
     let server = RedisServer::start();
     let history = history(&server);
-    let (message, job) = (MessageId::fresh(), JobId::fresh());
+    let message = MessageId::fresh();
+    let job = JobId::fresh();
     for second in 1..=300 {
         history.append(&[entry(message, job, second)]).await.unwrap();
     }
@@ -177,7 +186,9 @@ async fn every_key_expires() {
 async fn retention_begins_when_a_job_is_due() {
     let server = RedisServer::start();
     let history = history(&server);
-    let (message, planned, ended) = (MessageId::fresh(), JobId::fresh(), JobId::fresh());
+    let message = MessageId::fresh();
+    let planned = JobId::fresh();
+    let ended = JobId::fresh();
     let due = |second| TimelineEntry {
         due: Some(Timestamp::from_second(second + WEEK).unwrap()),
         ..entry(message, planned, second)
@@ -186,7 +197,8 @@ async fn retention_begins_when_a_job_is_due() {
     history.append(&[entry(message, ended, 2)]).await.unwrap();
     let retention = Settings::default().retention.as_secs() as i64;
     let left = async |key: String| server.run::<i64>(&format!("TTL {key}")).await;
-    let (week, day) = (retention + WEEK, 86_400);
+    let week = retention + WEEK;
+    let day = 86_400;
     assert!((week - day..=week).contains(&left(format!("{{test}}:log:acme:{planned}")).await));
     assert!((week - day..=week).contains(&left(format!("{{test}}:msg:acme:{message}")).await));
     let ended = left(format!("{{test}}:log:acme:{ended}")).await;

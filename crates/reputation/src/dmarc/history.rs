@@ -165,7 +165,8 @@ impl History {
     /// The sums of the reports that have arrived in the last `days` days, with today.
     pub fn summary(&self, days: u32, now: Timestamp) -> Summary {
         let first = day_of(now) - i64::from(days) + 1;
-        let (mut tally, mut days_with_reports) = (Tally::default(), 0);
+        let mut tally = Tally::default();
+        let mut days_with_reports = 0;
         for (_, day) in self.days.range(first..) {
             tally.add(day);
             days_with_reports += usize::from(day.has_authenticated_reports());

@@ -88,7 +88,8 @@ impl Summary {
     pub fn readiness(&self, domain: &Domain) -> (Readiness, Vec<String>) {
         let (readiness, mut advice) = self.judge(domain);
         if self.unauthenticated_reports > 0 {
-            let (reports, failed) = (self.unauthenticated_reports, self.unauthenticated.failed());
+            let reports = self.unauthenticated_reports;
+            let failed = self.unauthenticated.failed();
             advice.push(format!(
                 "Reports that no trusted reporter has signed do not count, because anybody could have written them. \
                  There are {reports}, and {failed} messages failed in them."
@@ -99,9 +100,12 @@ impl Summary {
 
     /// The verdict of the authenticated reports.
     fn judge(&self, domain: &Domain) -> (Readiness, Vec<String>) {
-        let (ours, forwarded, others) = (self.ours, self.forwarded.failed(), self.others.failed());
+        let ours = self.ours;
+        let forwarded = self.forwarded.failed();
+        let others = self.others.failed();
         if ours.failed() > ours.messages / TOLERANCE {
-            let (failed, all) = (ours.failed(), ours.messages);
+            let failed = ours.failed();
+            let all = ours.messages;
             let fact = format!("{failed} of {all} messages from this installation failed DMARC.");
             let step = format!("Check the DNS records with: postrider domain verify {domain}");
             return (Readiness::NotSafe, vec![fact, step]);
@@ -114,7 +118,8 @@ impl Summary {
             return (Readiness::TooEarly, vec![fact.to_owned(), step]);
         }
         if self.days_with_reports < MIN_DAYS || ours.messages < MIN_MESSAGES {
-            let (days, all) = (self.days_with_reports, ours.messages);
+            let days = self.days_with_reports;
+            let all = ours.messages;
             let fact = format!(
                 "Wait for more reports. Authenticated ones have arrived on {days} of the {MIN_DAYS} days needed, and cover \
                  {all} messages from this installation, where {MIN_MESSAGES} are needed."

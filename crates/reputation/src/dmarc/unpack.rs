@@ -162,7 +162,8 @@ impl Search {
 
     /// Appends to `unpacked`. Never trusts a declared size.
     fn inflate(&mut self, packed: impl Read, unpacked: &mut Vec<u8>) -> Result<(), ReportError> {
-        let (before, room) = (unpacked.len(), MAX_UNPACKED - self.unpacked);
+        let before = unpacked.len();
+        let room = MAX_UNPACKED - self.unpacked;
         let read = packed.take(room as u64 + 1).read_to_end(unpacked);
         self.count_bytes(unpacked.len() - before)?;
         match read {

@@ -56,8 +56,10 @@ pub(super) fn parse(bytes: &[u8], reports: &mut Vec<Report>) -> Result<(), Repor
     let text = decode(bytes);
     let mut reader = Reader::from_str(&text);
     let config = reader.config_mut();
-    (config.check_end_names, config.allow_unmatched_ends) = (false, true);
-    (config.allow_dangling_amp, config.expand_empty_elements) = (true, true);
+    config.check_end_names = false;
+    config.allow_unmatched_ends = true;
+    config.allow_dangling_amp = true;
+    config.expand_empty_elements = true;
     let mut parser =
         Parser { rows: reports.iter().map(|report| report.rows.len()).sum(), ..Parser::default() };
     // The library remembers every open element, also those outside a report.
@@ -188,9 +190,12 @@ impl Parser {
     /// Closes the innermost element, and takes its value.
     fn close(&mut self) -> Result<Option<Report>, ReportError> {
         let written = take(&mut self.value);
-        let (value, mut ended) = (written.trim_end(), None);
+        let value = written.trim_end();
+        let mut ended = None;
         let word = || value.trim_end_matches('.').to_lowercase();
-        let (report, row, check) = (&mut self.report, &mut self.row, &mut self.check);
+        let report = &mut self.report;
+        let row = &mut self.row;
+        let check = &mut self.check;
         match self.open[..] {
             ["feedback"] if self.has_count => return Err(Damaged("a count is outside a record")),
             ["feedback"] => {

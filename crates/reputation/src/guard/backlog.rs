@@ -192,8 +192,10 @@ impl Backlog {
         let is_bad = |it: &CohortResults| {
             !it.is_held && it.dead_share().against(Line::percent(line)) == Standing::Above
         };
-        let (mut others, mut bad) = (self.others, CohortResults::default());
-        let (mut held, mut free) = (BTreeSet::new(), BTreeSet::new());
+        let mut others = self.others;
+        let mut bad = CohortResults::default();
+        let mut held = BTreeSet::new();
+        let mut free = BTreeSet::new();
         for (cohort, results) in &self.cohorts {
             if results.accepted() < SAMPLE {
                 others.add(results);
@@ -213,7 +215,8 @@ impl Backlog {
         if self.held + waiting <= SMALL_BACKLOG || waiting < 2 * SAMPLE {
             return None;
         }
-        (self.others, self.held) = (others, self.held + waiting);
+        self.others = others;
+        self.held += waiting;
         self.cohorts.retain(|cohort, results| {
             results.is_held |= held.contains(cohort);
             results.is_held || free.contains(cohort)

@@ -67,7 +67,8 @@ impl Counts {
             Complaint, DeadAddress, Delivered, DeliveredWithoutTls, LateDeadAddress, Refused,
         };
         let is_delivered = matches!(outcome, Delivered | DeliveredWithoutTls);
-        let (is_plain, is_complaint) = (outcome == DeliveredWithoutTls, outcome == Complaint);
+        let is_plain = outcome == DeliveredWithoutTls;
+        let is_complaint = outcome == Complaint;
         let is_silent = Provider::WITHOUT_FEEDBACK.contains(&provider);
         Self {
             tried: (is_delivered || matches!(outcome, Refused | DeadAddress)).into(),
@@ -140,7 +141,9 @@ impl Share {
 impl fmt::Display for Share {
     /// "312 of 1040 addresses are dead (30.00 %)".
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (events, messages, what) = (self.events, self.messages.max(self.events), self.what);
+        let events = self.events;
+        let messages = self.messages.max(self.events);
+        let what = self.what;
         let percent = 100.0 * events as f64 / messages.max(1) as f64;
         write!(f, "{events} of {messages} {what} ({percent:.2} %)")
     }

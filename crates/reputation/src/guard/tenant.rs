@@ -109,7 +109,8 @@ impl TenantResults {
     ) -> bool {
         let mut has_changed = false;
         for class in Class::ALL {
-            let (results, terms) = (self.class_mut(class), Terms { policy, class, now });
+            let results = self.class_mut(class);
+            let terms = Terms { policy, class, now };
             let is_suspended =
                 |campaign: Option<&str>| is_suspended(&selection(tenant, class, campaign));
             has_changed |= results.end_findings(terms, is_suspended);

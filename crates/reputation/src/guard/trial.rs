@@ -84,7 +84,8 @@ impl Trial {
 
     /// The change that is due, if any.
     pub(super) fn review(&mut self, spared: &BTreeSet<JobId>, now: Timestamp) -> Option<Ruling> {
-        let (age, share) = (elapsed(self.began_at, now), self.sample.dead_share());
+        let age = elapsed(self.began_at, now);
+        let share = self.sample.dead_share();
         let line = Line::percent(self.line);
         let is_bad = match line.judge(share.events, self.size) {
             Standing::Below => age >= PARTIAL_TIME && share.against(line) == Standing::Above,

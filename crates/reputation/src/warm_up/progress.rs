@@ -167,7 +167,8 @@ impl Progress {
         if !is_idle {
             self.delivered_before = self.results.delivered;
         }
-        (self.day, self.results) = (self.day.next(), Results::default());
+        self.day = self.day.next();
+        self.results = Results::default();
         self.stepped_back = false;
         self.blocks_by_domain.clear();
         step.map(|step| self.take(step))

@@ -50,7 +50,8 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(settings: &Settings, dns: Arc<Dns>) -> Result<Self, NetError> {
         let context = PoolContext::new(resolver_options(settings.timeout), TlsConfig::new()?);
-        let (context, configs) = (Arc::new(context), servers(settings));
+        let context = Arc::new(context);
+        let configs = servers(settings);
         let mut options = DnsRequestOptions::default();
         options.edns_set_dnssec_ok = true;
         Ok(Self {
@@ -91,7 +92,8 @@ impl Client {
             for server in &self.servers {
                 asked.push(self.ask_one(server, Query::query(name.clone(), kind)));
             }
-            let (mut invalid, mut failure) = (None, NetError::Timeout);
+            let mut invalid = None;
+            let mut failure = NetError::Timeout;
             while let Some(response) = asked.next().await {
                 match response.map(|response| (validate(&response), response.has_signatures())) {
                     Ok((Ok(validated), _)) => return Ok(validated),

@@ -231,7 +231,8 @@ mod tests {
 
     /// Everything that any choice of the records proves: an attacker can replay each of them.
     fn provable(chain: &[(Name, RData)], asked: &str, kind: RecordType) -> Vec<Denial> {
-        let (apex, mut proven) = (name("z."), Vec::new());
+        let apex = name("z.");
+        let mut proven = Vec::new();
         for choice in 0..1_u32 << chain.len() {
             let mut denials = Denials::of(&apex);
             for (index, (owner, data)) in chain.iter().enumerate() {
@@ -258,7 +259,8 @@ mod tests {
     /// Cloudflare and others claim that each name exists, and has no records (RFC 9824).
     #[test]
     fn a_compact_denial_is_about_one_name() {
-        let (asked, below) = ("_tcp.mx.z.", "_25._tcp.mx.z.");
+        let asked = "_tcp.mx.z.";
+        let below = "_25._tcp.mx.z.";
         let next = name(asked).prepend_label(&[0_u8][..]).unwrap();
         let nsec = NSEC::new(next, [RecordType::NSEC, RecordType::from(128_u16)]);
         let chain = [(name(asked), RData::DNSSEC(DNSSECRData::NSEC(nsec)))];

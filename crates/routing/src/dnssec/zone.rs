@@ -190,7 +190,8 @@ impl<'a> Check<'a> {
 
     /// The NSEC and NSEC3 records in `response` that the zone has signed.
     fn denials(&self, response: &Response) -> Denials<'a> {
-        let (records, mut denials) = (&response.authorities, Denials::of(&self.zone.apex));
+        let records = &response.authorities;
+        let mut denials = Denials::of(&self.zone.apex);
         let owners: BTreeSet<(&Name, RecordType)> = records
             .iter()
             .map(|record| (&record.name, record.record_type()))
@@ -215,7 +216,8 @@ impl<'a> Check<'a> {
         owner: &Name,
         kind: RecordType,
     ) -> Result<Signed, &'static str> {
-        let (records, mut problem) = (rrset(section, owner, kind), "the answer has no signature");
+        let records = rrset(section, owner, kind);
+        let mut problem = "the answer has no signature";
         let apex = &self.zone.apex;
         for record in section.iter().filter(|record| record.name == *owner && apex.zone_of(owner)) {
             let RData::DNSSEC(DNSSECRData::RRSIG(signature)) = &record.data else {

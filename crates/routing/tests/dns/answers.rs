@@ -224,7 +224,8 @@ async fn a_missing_address_is_told_from_silence() {
 
 #[tokio::test]
 async fn a_domain_is_missing_though_one_server_is_silent() {
-    let (good, silent) = (server().await, server().await);
+    let good = server().await;
+    let silent = server().await;
     silent.fail("*", Fault::Silence);
     let settings =
         Settings { timeout: Duration::from_secs(2), ..Dns::settings_for(&[&silent, &good]) };
@@ -236,7 +237,8 @@ async fn a_domain_is_missing_though_one_server_is_silent() {
 
     // A resolver that knows no names, or only internal ones, is not trusted while the other is
     // silent.
-    let (internal, outside) = (server().await, server().await);
+    let internal = server().await;
+    let outside = server().await;
     let settings =
         Settings { timeout: Duration::from_secs(2), ..Dns::settings_for(&[&internal, &outside]) };
     let partial = Routing::new(settings, TestClock::new()).unwrap();
@@ -262,7 +264,8 @@ async fn a_domain_is_missing_though_one_server_is_silent() {
 /// Models a resolv.conf whose second server knows only internal names.
 #[tokio::test]
 async fn a_server_that_knows_nothing_takes_no_domain_away() {
-    let (good, blind) = (server().await, server().await);
+    let good = server().await;
+    let blind = server().await;
     for code in [ResponseCode::NXDomain, ResponseCode::Refused, ResponseCode::ServFail] {
         blind.fail("*", Fault::Code(code));
         for servers in [[&good, &blind], [&blind, &good]] {

@@ -39,7 +39,8 @@ async fn a_resolver_that_rejects_edns_gives_routes_and_fails_the_probe() {
         dns.fail("*", Fault::NoEdns(code));
         let settings = Settings { timeout: Duration::from_secs(3), ..dns.settings() };
         let routing = Routing::new(settings, TestClock::new()).unwrap();
-        let (name, probe) = (domain("a.test"), routing.probe_dnssec());
+        let name = domain("a.test");
+        let probe = routing.probe_dnssec();
         let (route, probed) = tokio::join!(routing.resolve(&name), probe);
         assert_eq!(route.unwrap().site().as_str(), "mx.test");
         assert_eq!(probed.unwrap_err().missing, Need::Signatures);

@@ -12,7 +12,8 @@ fn domain(sealer: &Sealer) -> SendingDomain {
 }
 
 fn domain_with(keys: &[NewKey], sealer: &Sealer) -> SendingDomain {
-    let (tenant, name) = ("acme".parse().unwrap(), "shop.example".parse().unwrap());
+    let tenant = "acme".parse().unwrap();
+    let name = "shop.example".parse().unwrap();
     let now = Timestamp::UNIX_EPOCH;
     let domain = SendingDomain::new(tenant, name, now);
     let seal = |key: &NewKey| key.seal(&domain, sealer, KeyStage::Active, now).unwrap();

@@ -82,7 +82,8 @@ fn postrider(sink: SocketAddr, messages: u32, framing: Framing) -> anyhow::Resul
     let mut options = Options::new("client.example".parse()?, settings);
     options.tls = TlsMode::Off;
     options.framing = framing;
-    let (sender, recipient) = (SENDER.parse()?, RECIPIENT.parse()?);
+    let sender = SENDER.parse()?;
+    let recipient = RECIPIENT.parse()?;
     let message = message();
     let chunks = [&message[..]];
     let envelope = || -> anyhow::Result<Envelope> {
@@ -174,10 +175,12 @@ fn measure(
     messages: u32,
     sending: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<Cost> {
-    let (began, busy) = (Instant::now(), cpu_time());
+    let began = Instant::now();
+    let busy = cpu_time();
     let mut result = Ok(());
     let counted = allocation_counter::measure(|| result = runtime.block_on(sending));
-    let (elapsed, cpu) = (began.elapsed(), cpu_time() - busy);
+    let elapsed = began.elapsed();
+    let cpu = cpu_time() - busy;
     result?;
     Ok(Cost {
         per_second: f64::from(messages) / elapsed.as_secs_f64(),

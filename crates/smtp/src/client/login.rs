@@ -83,7 +83,8 @@ impl Credentials {
         });
         let text =
             if is_quoted { "(the text is withheld: it quotes the password)" } else { reply.text() };
-        let (verb, reply) = (Verb::Auth, Reply::new(reply.code(), reply.enhanced(), text));
+        let verb = Verb::Auth;
+        let reply = Reply::new(reply.code(), reply.enhanced(), text);
         match reply.code() {
             400..600 => SessionError::Refused { verb, reply },
             _ => SessionError::Protocol { verb, violation: Violation::Unexpected(reply) },

@@ -108,7 +108,8 @@ impl TlsSettings {
         options: &Options,
         stream: Box<dyn ByteStream>,
     ) -> io::Result<(TlsStream<Box<dyn ByteStream>>, TlsDetails)> {
-        let (demands, is_unproven) = (options.demands.as_deref(), options.tls == TlsMode::Unproven);
+        let demands = options.demands.as_deref();
+        let is_unproven = options.tls == TlsMode::Unproven;
         let config = match demands {
             Some(_) => &self.demanding,
             None if is_unproven => &self.unproven,
@@ -117,7 +118,8 @@ impl TlsSettings {
         let asked = demands.and_then(|demands| demands.server_name.as_ref());
         let connector = TlsConnector::from(Arc::clone(config));
         let stream = connector.connect(asked.unwrap_or(peer).server_name(), stream).await?;
-        let (name, session) = (peer.server_name(), stream.get_ref().1);
+        let name = peer.server_name();
+        let session = stream.get_ref().1;
         let chain = session.peer_certificates().unwrap_or_default();
         let verification = match demands {
             Some(demands) => self.verify_for(demands, &name, chain),

@@ -189,7 +189,8 @@ impl Wire {
             _ if self.broken => Verb::Quit,
             _ => verb,
         };
-        let (mut parser, limit) = (ReplyParser::new(self.stray), self.timeouts.of(waiting));
+        let mut parser = ReplyParser::new(self.stray);
+        let limit = self.timeouts.of(waiting);
         let reading = self.read_reply(verb, &mut parser);
         let read = timeout(limit, reading).await;
         let reply = match read.unwrap_or(Err(SessionError::Timeout { verb })) {

@@ -143,7 +143,8 @@ pub(super) fn decode<'a>(encoding: &str, body: &'a [u8]) -> Option<Cow<'a, [u8]>
 }
 
 fn unquote(body: &[u8]) -> Option<Vec<u8>> {
-    let (mut text, mut start) = (Vec::with_capacity(body.len()), 0);
+    let mut text = Vec::with_capacity(body.len());
+    let mut start = 0;
     for at in memchr_iter(b'=', body) {
         text.extend_from_slice(&body[start..at]);
         match body[at + 1..] {
@@ -205,7 +206,8 @@ fn unescape(high: u8, low: u8) -> Option<u8> {
 /// Writes one line, broken softly where it grows too long.
 fn quote_line(text: &[u8], end: LineEnd, out: &mut Vec<u8>) {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    let (mut rest, mut column) = (text, 0);
+    let mut rest = text;
+    let mut column = 0;
     while let Some((&octet, after)) = rest.split_first() {
         let is_last = after.is_empty() && end == LineEnd::Hard;
         let mut width = if is_literal(octet, is_last) { 1 } else { 3 };
@@ -239,7 +241,8 @@ fn quote_line(text: &[u8], end: LineEnd, out: &mut Vec<u8>) {
 
 /// [`is_literal`] inside a line, for each octet.
 const IS_LITERAL: [bool; 256] = {
-    let (mut table, mut octet) = ([false; 256], 0);
+    let mut table = [false; 256];
+    let mut octet = 0;
     while octet < table.len() {
         table[octet] = is_literal(octet as u8, false);
         octet += 1;

@@ -103,7 +103,8 @@ fn rewrite_unfit_lines(lines: &[u8], rewrite: fn(&[u8], &mut Vec<u8>), out: &mut
 /// is never a header field, a boundary or the end of a header section.
 fn fold(line: &[u8], out: &mut Vec<u8>) {
     let line: Vec<u8> = line.iter().copied().filter(|byte| *byte != 0).collect();
-    let (mut rest, start) = (&line[..], out.len());
+    let mut rest = &line[..];
+    let start = out.len();
     while !rest.is_empty() {
         let piece;
         (piece, rest) = rest.split_at(break_point(rest));

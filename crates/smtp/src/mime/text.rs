@@ -41,7 +41,8 @@ pub fn rewrite_text(
 ) -> Option<Vec<u8>> {
     let mut parts = Vec::new();
     find_text(message, subtypes, Role::Message, DEPTH_LIMIT, &mut parts);
-    let (mut out, mut copied) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut copied = 0;
     for part in parts {
         let (head, body) = header::split(part);
         let fields = Fields::of(head);
@@ -52,7 +53,8 @@ pub fn rewrite_text(
         else {
             continue;
         };
-        let (start, text) = (part.as_ptr().addr() - message.as_ptr().addr(), new.text());
+        let start = part.as_ptr().addr() - message.as_ptr().addr();
+        let text = new.text();
         out.reserve(message.len() - copied - body.len() + text.len() + text.len() / 4);
         out.extend_from_slice(&message[copied..start]);
         copied = start + part.len();

@@ -42,7 +42,9 @@ impl Credentials {
     /// Parses a PLAIN message: authorisation identity, NUL, authentication identity, NUL, password.
     pub(super) fn from_plain(message: &str) -> Option<Self> {
         let mut parts = message.split('\0');
-        let (acting, user, password) = (parts.next()?, parts.next()?, parts.next()?);
+        let acting = parts.next()?;
+        let user = parts.next()?;
+        let password = parts.next()?;
         let is_one = acting.is_empty() || acting == user;
         (is_one && parts.next().is_none()).then(|| Self::new(user.to_owned(), password.to_owned()))
     }

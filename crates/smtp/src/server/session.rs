@@ -263,7 +263,8 @@ where
         if !self.wire.has_line() || self.wire.needs_flush() {
             self.wire.flush().await?;
         }
-        let (begun, deadline) = (Instant::now(), self.deadline());
+        let begun = Instant::now();
+        let deadline = self.deadline();
         loop {
             if self.draining && !(self.transaction.is_open() && self.wire.has_line()) {
                 self.say(&reply(421, (4, 3, 2), "shutting down"));

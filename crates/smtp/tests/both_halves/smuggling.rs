@@ -138,8 +138,8 @@ async fn random_input_is_one_message() {
     let begin = "MAIL FROM:<ann@a.example>\r\nRCPT TO:<bob@b.example>\r\n";
     for string in strings(MAX_LENGTH) {
         let raw = message(&string);
-        let (data, bdat) =
-            (format!("{begin}DATA\r\n"), format!("{begin}BDAT {} LAST\r\n", raw.len()));
+        let data = format!("{begin}DATA\r\n");
+        let bdat = format!("{begin}BDAT {} LAST\r\n", raw.len());
         let by_data = hand_in(&settings, &data, &stuffed(&raw)).await;
         let by_bdat = hand_in(&settings, &bdat, &raw).await;
         // DATA always ends in a line end.

@@ -77,7 +77,8 @@ fn no_page_token_leads_to_the_list_of_another_tenant() {
 #[test]
 fn an_entry_takes_the_documented_memory() {
     const SHARDS: u32 = 2000;
-    let (known, size) = (Suppressions::default(), MAX_RECORDS as u64);
+    let known = Suppressions::default();
+    let size = MAX_RECORDS as u64;
     let measured = allocation_counter::measure(|| {
         for number in 0..SHARDS {
             let first = u64::from(number) * size;

@@ -35,7 +35,8 @@ impl Gate {
 
     /// Records a refusal, for [`bottleneck`](Self::bottleneck) and for learning.
     pub(crate) fn record_refusal(&self, reason: Reason) {
-        let (mut tracker, mut state) = (self.tracker(), self.state());
+        let mut tracker = self.tracker();
+        let mut state = self.state();
         let is_learning = tracker.given.is_learning();
         match reason {
             Reason::RateLimited => {
@@ -58,7 +59,8 @@ impl Gate {
             return Some(cap);
         }
         let is_waited_for = !self.token_queue.is_empty();
-        let (tracker, state) = (self.tracker(), self.state());
+        let tracker = self.tracker();
+        let state = self.state();
         let stop = tracker.stop(Class::Bulk, now()).map(|(stop, _)| stop);
         let probing = tracker.paused_until().map(timestamp).map(Bottleneck::Pause);
         if let Some(stop) = stop.or(probing) {

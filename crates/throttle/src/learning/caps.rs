@@ -175,7 +175,8 @@ mod tests {
 
     /// The times of the attempts of a sender that has ten messages of `class` every 20 seconds, for three days.
     fn send(caps: Caps, class: Class) -> Vec<Seconds> {
-        let (mut sent, mut times) = (Sent::default(), Vec::new());
+        let mut sent = Sent::default();
+        let mut times = Vec::new();
         for now in (0..3 * 4320).map(|step| 1e9 + 20.0 * f64::from(step)) {
             let count = sent.room(caps, class, now).min(10);
             assert_eq!(sent.full(caps, class, now).is_some(), count == 0);

@@ -45,7 +45,8 @@ impl Connections {
             1 => (2.0 * self.wait).clamp(FIRST_WAIT, MAX_WAIT),
             _ => FIRST_WAIT,
         };
-        (self.steps, self.next_step_at) = (0, now + self.wait);
+        self.steps = 0;
+        self.next_step_at = now + self.wait;
     }
 
     /// Mail has waited for a connection, and the provider accepts mail over the `count` that are open.

@@ -173,7 +173,8 @@ impl Pace {
     }
 
     fn count(&mut self, replies: Replies, now: Seconds) {
-        let (passed, refused) = (f64::from(replies.passed), f64::from(replies.refused));
+        let passed = f64::from(replies.passed);
+        let refused = f64::from(replies.refused);
         for (refusals, (_, among)) in self.refusals.iter_mut().zip(ALARMS) {
             *refusals = *refusals * (-passed / among).exp() + refused;
         }
@@ -202,12 +203,15 @@ impl Pace {
             Some(rate) => {
                 let cut = self.cut_from(rate, pause);
                 hold = (HOLD_TICKS * tick(cut.to)).max(HOLD_CLOSURES * cut.closure);
-                (self.rate, self.cut) = (Some(cut.to), Some(cut));
+                self.rate = Some(cut.to);
+                self.cut = Some(cut);
             }
             // Nothing was measured, because there was no limit. Search for it from below.
             None => self.rate = Some(FIRST_RATE),
         }
-        (self.pause, self.refusals, self.passed) = (None, [0.0; 2], 0.0);
+        self.pause = None;
+        self.refusals = [0.0; 2];
+        self.passed = 0.0;
         self.seen_at = now;
         self.begin_step(hold, now);
     }

@@ -83,7 +83,8 @@ impl Inner {
     /// Learns from a connection that the provider has refused as one too many, and frees its slot. Returns how many
     /// others are open.
     pub(crate) async fn record_refused_connection(&self, slot: &OwnedSlot, reply: &Reply) -> u32 {
-        let (gate, id) = (&slot.gate, slot.id());
+        let gate = &slot.gate;
+        let id = slot.id();
         gate.slot_table().release(id);
         let mut open = Err(Unavailable);
         if let Some(connection) = self.link.connection() {
@@ -156,7 +157,8 @@ impl Inner {
                 PathUse::Among(users) => users,
                 PathUse::Newcomer => self.workers(),
             };
-            let (mut tracker, now) = (gate.tracker(), now());
+            let mut tracker = gate.tracker();
+            let now = now();
             let proposal = tracker.propose(&change, senders, now);
             tracker.commit(proposal, now);
         }

@@ -119,7 +119,8 @@ impl State {
 
     /// Whether it is newer than `copy`, and differs from it in more than the counts of replies.
     pub fn outdates(&self, copy: Option<&Self>) -> bool {
-        let (now, nothing) = (timestamp(self.changed_at), Self::new(self.scope.clone()));
+        let now = timestamp(self.changed_at);
+        let nothing = Self::new(self.scope.clone());
         let copy = copy.unwrap_or(&nothing);
         self.version > copy.version
             && (self.sent != copy.sent || self.learned(now) != copy.learned(now))
@@ -138,7 +139,8 @@ impl State {
     /// Applies the rules to `news`.
     pub(crate) fn observe(&mut self, news: &News, given: &Limits, now: Seconds) {
         let Some(start) = given.start else { return };
-        let (before, found_at) = (self.pace.valid_from(), self.pace.unnamed.found_at());
+        let before = self.pace.valid_from();
+        let found_at = self.pace.unnamed.found_at();
         // Another worker may have paused in the meantime, for the same excess.
         if (news.valid_from - before).abs() < 0.001 {
             self.pace.observe(news.replies, bounds(given), now);
@@ -226,7 +228,8 @@ mod tests {
             provider: Provider::new("google"),
             source: "eu-1".parse().unwrap(),
         }));
-        let (learning, now) = (Limits::of_domain(), 1e9);
+        let learning = Limits::of_domain();
+        let now = 1e9;
         for (carried, expected) in [(1, None), (20, Some(20)), (1, Some(20)), (1, Some(1))] {
             let news = News { carried_when_refused: Some(carried), ..News::default() };
             state.observe(&news, &learning, now);

@@ -244,7 +244,8 @@ mod tests {
     #[test]
     fn an_attempt_that_was_not_made_leaves_its_room_under_the_cap() {
         let path = Path { provider: Provider::new("google"), source: "eu-1".parse().unwrap() };
-        let (class, now) = (Class::Transactional, 1e9);
+        let class = Class::Transactional;
+        let now = 1e9;
         let one_an_hour = Limits::new(None, 1).with_warm_up(4);
         let mut tracker = Tracker::new(Scope::Path(path), one_an_hour);
         let share = |tracker: &mut Tracker, wanted: Option<Class>| {
@@ -262,7 +263,8 @@ mod tests {
 
     #[test]
     fn a_stored_reply_names_nobody() {
-        let (provider, source) = (Provider::new("google"), "eu-1".parse().unwrap());
+        let provider = Provider::new("google");
+        let source = "eu-1".parse().unwrap();
         let mut tracker =
             Tracker::new(Scope::Path(Path { provider, source }), Limits::new(None, 1));
         tracker.record_reply(&Reply::new(450, None, "<ann@a.test>: too fast"));

@@ -229,7 +229,9 @@ impl Unnamed {
         counts += replies.retries;
         self.refused_of |= counts.refused_of;
         if self.refused_of.count_ones() == 1 && counts.tried_by & !self.refused_of != 0 {
-            (self.limit, self.helped_at, self.refused_of) = (None, None, 0);
+            self.limit = None;
+            self.helped_at = None;
+            self.refused_of = 0;
             self.start_anew();
         }
     }
@@ -284,7 +286,8 @@ impl Unnamed {
         }
         if sample.counts.is_below(trial.before) {
             if self.helped_at.replace(now).is_some() {
-                (self.limit, self.noise.rest) = (Some((trial.rate, now)), 0.0);
+                self.limit = Some((trial.rate, now));
+                self.noise.rest = 0.0;
             }
         } else if sample.is_complete() || sample.time >= MAX_SAMPLE_TIME {
             let mut both = trial.before;
@@ -301,6 +304,7 @@ impl Unnamed {
 
     fn start_anew(&mut self) {
         (self.sample, self.history) = Default::default();
-        (self.trial, self.in_a_row) = (None, 0);
+        self.trial = None;
+        self.in_a_row = 0;
     }
 }

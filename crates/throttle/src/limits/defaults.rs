@@ -95,7 +95,8 @@ impl Defaults {
         own: &[Value<LimitSettings>],
         all: &[Value<LimitSettings>],
     ) -> ProviderLimits {
-        let (name, both) = (provider.as_str(), [own, all].concat());
+        let name = provider.as_str();
+        let both = [own, all].concat();
         let published = [(self.published(provider), Origin::Published)];
         // Returns the ceiling and the starting value.
         let count = |set: fn(&LimitSettings) -> Option<u32>,

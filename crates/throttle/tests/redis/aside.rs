@@ -14,7 +14,8 @@ async fn open(worker: &Worker, address: &str, limits: &Limits) -> Result<SlotGua
 #[tokio::test]
 async fn slots_that_are_set_aside_count_only_at_their_exchanger() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     let limits = Limits::new(None, 2);
     let mut slow = Vec::new();
     for worker in [&one, &two] {
@@ -39,7 +40,8 @@ async fn slots_that_are_set_aside_count_only_at_their_exchanger() {
 #[tokio::test]
 async fn a_slot_that_is_taken_back_counts_everywhere_again() {
     let server = RedisServer::start();
-    let (worker, limits) = (Worker::join(&server, "one").await, Limits::new(None, 1));
+    let worker = Worker::join(&server, "one").await;
+    let limits = Limits::new(None, 1);
     let slot = open(&worker, "slow", &limits).await.unwrap();
     slot.set_aside();
     assert!(slot.take_back().await);
@@ -52,7 +54,8 @@ async fn a_slot_that_is_taken_back_counts_everywhere_again() {
 #[tokio::test]
 async fn a_busy_slow_exchanger_is_shared_among_workers() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     let limits = Limits::new(None, 1);
     let slot = open(&one, "slow", &limits).await.unwrap();
     slot.set_aside();
@@ -65,7 +68,8 @@ async fn a_busy_slow_exchanger_is_shared_among_workers() {
 #[tokio::test]
 async fn dead_exchangers_use_up_no_tokens() {
     let server = RedisServer::start();
-    let (worker, limits) = (Worker::join(&server, "one").await, limits("6/min", 1));
+    let worker = Worker::join(&server, "one").await;
+    let limits = limits("6/min", 1);
     let mut dead = Vec::new();
     for number in 0..20 {
         let slot = open(&worker, &number.to_string(), &limits).await.unwrap();

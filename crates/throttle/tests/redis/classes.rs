@@ -28,8 +28,9 @@ fn load(
 ) -> JoinSet<()> {
     let mut running = JoinSet::new();
     for _ in 0..sessions {
-        let (throttle, waiter, count) =
-            (worker.throttle().clone(), Arc::clone(waiter), Arc::clone(count));
+        let throttle = worker.throttle().clone();
+        let waiter = Arc::clone(waiter);
+        let count = Arc::clone(count);
         running.spawn(async move {
             loop {
                 throttle.token(&path("big"), &limits, &waiter).await;
@@ -55,7 +56,8 @@ async fn emptied(count: &Mutex<usize>) {
 
 /// How long each of `count` tokens for transactional mail took, with a pause of `gap` before each.
 async fn waits(worker: &Worker, limits: Limits, count: usize, gap: Duration) -> Vec<Duration> {
-    let (there, waiter) = (path("big"), urgent());
+    let there = path("big");
+    let waiter = urgent();
     let mut waits = Vec::new();
     for _ in 0..count {
         tokio::time::sleep(gap).await;
@@ -114,10 +116,13 @@ async fn urgent_connections_have_tokens_first() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     let limits = limits("10/s", 100).with_burst(1);
-    let (there, order) = (path("big"), Mutex::new(Vec::new()));
+    let there = path("big");
+    let order = Mutex::new(Vec::new());
     worker.token(&there, &limits).await;
     let open = |name: &'static str, waiter: Arc<dyn Waiter>| {
-        let (worker, there, order) = (&worker, &there, &order);
+        let worker = &worker;
+        let there = &there;
+        let order = &order;
         async move {
             let slot = worker.slot(there, &limits, &waiter).await.unwrap();
             order.lock().unwrap().push(name);
@@ -157,15 +162,18 @@ async fn a_refused_connection_returns_its_token() {
 #[tokio::test]
 async fn urgent_mail_of_any_worker_has_the_next_token() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     let limits = limits("4/s", 100).with_burst(1);
     let count = Arc::default();
     let _running = load(&one, 5, &bulk(), limits, &count);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let (there, urgent) = (path("big"), urgent());
+    let there = path("big");
+    let urgent = urgent();
     for _ in 0..6 {
         tokio::time::sleep(Duration::from_millis(400)).await;
-        let (asked, before) = (Instant::now(), taken(&count));
+        let asked = Instant::now();
+        let before = taken(&count);
         while let Err(wait) = two.throttle().take(&there, &limits, &urgent).await {
             tokio::time::sleep(wait.retry_after + Duration::from_millis(80)).await;
             assert!(asked.elapsed() < TIMEOUT, "it never comes");
@@ -179,7 +187,8 @@ async fn urgent_mail_of_any_worker_has_the_next_token() {
 async fn urgent_mail_is_announced_after_refused_bulk() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
-    let (there, limits) = (path("big"), limits("1/h", 1));
+    let there = path("big");
+    let limits = limits("1/h", 1);
     while worker.take(&there, &limits).await.is_ok() {}
     assert_eq!(server.run::<u32>("EXISTS {test}:rate:big|mta-1|urgent").await, 0);
     let refused = worker.throttle().take(&there, &limits, &urgent()).await;
@@ -189,7 +198,8 @@ async fn urgent_mail_is_announced_after_refused_bulk() {
 
 /// Takes as many tokens as possible, and returns their number. Delays each retry by `late`.
 async fn greedy(worker: &Worker, waiter: Arc<dyn Waiter>, limits: Limits, late: Duration) -> usize {
-    let (there, end) = (path("big"), Instant::now() + Duration::from_secs(5));
+    let there = path("big");
+    let end = Instant::now() + Duration::from_secs(5);
     let mut taken = 0;
     while Instant::now() < end {
         match worker.throttle().take(&there, &limits, &waiter).await {
@@ -203,7 +213,8 @@ async fn greedy(worker: &Worker, waiter: Arc<dyn Waiter>, limits: Limits, late: 
 #[tokio::test]
 async fn bulk_gets_tokens_even_if_it_always_asks_late() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     let limits = limits("10/s", 100).with_burst(4);
     while one.take(&path("big"), &limits).await.is_ok() {}
     let (bulk, urgent) = tokio::join!(
@@ -218,15 +229,19 @@ async fn bulk_gets_tokens_even_if_it_always_asks_late() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bulk_has_one_token_in_nine_among_workers() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     let limits = limits("100/s", 100).with_burst(20);
-    let (many, much) = (Arc::default(), Arc::default());
+    let many = Arc::default();
+    let much = Arc::default();
     let _bulk = load(&one, 5, &bulk(), limits, &many);
     let _urgent = load(&two, 5, &urgent(), limits, &much);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let (bulk_before, urgent_before) = (taken(&many), taken(&much));
+    let bulk_before = taken(&many);
+    let urgent_before = taken(&much);
     tokio::time::sleep(Duration::from_secs(4)).await;
-    let (bulk, urgent) = (taken(&many) - bulk_before, taken(&much) - urgent_before);
+    let bulk = taken(&many) - bulk_before;
+    let urgent = taken(&much) - urgent_before;
     println!("{bulk} for bulk, {urgent} for urgent mail");
     assert!(bulk * 20 > urgent, "bulk has {bulk}, urgent mail {urgent}");
     assert!(bulk * 5 < urgent, "bulk has {bulk}, urgent mail {urgent}");
@@ -236,7 +251,8 @@ async fn bulk_has_one_token_in_nine_among_workers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bulk_uses_the_rate_that_urgent_mail_leaves() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     // Without a burst, every late request loses some of the rate, more so on a busy machine.
     for (rate, burst, at_least) in [(50, 50, 0.85), (10, 1, 0.65)] {
         server.run::<()>("FLUSHDB").await;
@@ -245,7 +261,8 @@ async fn bulk_uses_the_rate_that_urgent_mail_leaves() {
         let running = load(&one, 5, &bulk(), limits, &count);
         // After a wipe the bucket is empty, and workers use local shares for one slot TTL.
         tokio::time::sleep(Duration::from_millis(1500)).await;
-        let (before, began) = (taken(&count), Instant::now());
+        let before = taken(&count);
+        let began = Instant::now();
         let gap = Duration::from_secs(3) / rate;
         let urgent = waits(&two, limits, rate as usize, gap).await;
         let took = began.elapsed().as_secs_f64();
@@ -259,8 +276,10 @@ async fn bulk_uses_the_rate_that_urgent_mail_leaves() {
 #[tokio::test]
 async fn bulk_does_not_wait_for_a_dead_worker() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
-    let (there, limits) = (path("big"), limits("2/s", 100).with_burst(1));
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
+    let there = path("big");
+    let limits = limits("2/s", 100).with_burst(1);
     one.token(&there, &limits).await;
     let refused = two.throttle().take(&there, &limits, &urgent()).await;
     assert!(refused.is_err(), "the token is gone");

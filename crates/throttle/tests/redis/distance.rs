@@ -52,9 +52,11 @@ async fn carry(
 async fn tokens(worker: &Throttle, rate: &str, end: Instant) -> usize {
     let mut taking = JoinSet::new();
     for _ in 0..SESSIONS {
-        let (throttle, limits) = (worker.clone(), limits(rate, 10));
+        let throttle = worker.clone();
+        let limits = limits(rate, 10);
         taking.spawn(async move {
-            let (there, waiter) = (path("big"), bulk());
+            let there = path("big");
+            let waiter = bulk();
             let mut count = 0;
             while timeout_at(end, throttle.token(&there, &limits, &waiter)).await.is_ok() {
                 count += 1;
@@ -85,10 +87,11 @@ async fn a_distant_worker_has_its_share_of_a_rate() {
 #[tokio::test]
 async fn a_leaving_worker_delays_others_briefly() {
     let server = RedisServer::start();
-    let (stays, leaves) =
-        (Worker::join(&server, "stays").await, Worker::join(&server, "leaves").await);
+    let stays = Worker::join(&server, "stays").await;
+    let leaves = Worker::join(&server, "leaves").await;
     stays.reach(Mode::Shared).await;
-    let (there, limits) = (path("small"), limits("30/m", 10));
+    let there = path("small");
+    let limits = limits("30/m", 10);
     let began = Instant::now();
     for _ in 0..2 {
         stays.token(&there, &limits).await;

@@ -12,8 +12,10 @@ async fn limits_are_shared_through_a_full_redis() {
     let one = Worker::join(&server, "one").await;
     let () = server.run("CONFIG SET maxmemory 1").await;
     let two = Worker::join(&server, "two").await;
-    let (there, limits) = (path("big"), limits("20/s", 4).with_burst(4));
-    let (start, mut modes) = (Instant::now(), two.watch_mode());
+    let there = path("big");
+    let limits = limits("20/s", 4).with_burst(4);
+    let start = Instant::now();
+    let mut modes = two.watch_mode();
     modes.mark_unchanged();
     let _slot = one.open(&there, &limits).await.unwrap();
     let mut tokens = 0.0;

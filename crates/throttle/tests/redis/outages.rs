@@ -78,7 +78,8 @@ async fn rate_used_without_redis(
     limits: &Limits,
 ) -> [f64; 2] {
     server.kill();
-    let (start, time) = (Instant::now(), Duration::from_secs(2));
+    let start = Instant::now();
+    let time = Duration::from_secs(2);
     let there = &path("big");
     let taken = workers.map(|worker| async move {
         let mut taken = 0;
@@ -145,7 +146,8 @@ async fn two_workers_share_a_rate_evenly() {
     let _slots =
         [one.open_soon(&path("big"), &limits).await, two.open_soon(&path("big"), &limits).await];
     // Wait until each worker has received and reported a user count of 2.
-    let (there, end) = (path("big"), Instant::now() + SLOT_TTL * 3);
+    let there = path("big");
+    let end = Instant::now() + SLOT_TTL * 3;
     let mut confirmed: Vec<u32> = Vec::new();
     while confirmed != [2, 2] {
         assert!(Instant::now() < end, "{confirmed:?}");
@@ -228,7 +230,8 @@ async fn waiters_notice_that_redis_is_back() {
     let mut server = RedisServer::absent();
     let worker = Worker::launch(&server, settings("one"));
     let hourly = limits("1/h", 1);
-    let (there, start) = (path("big"), Instant::now());
+    let there = path("big");
+    let start = Instant::now();
     let waiting = worker.token(&there, &hourly);
     let returning = async {
         server.launch();

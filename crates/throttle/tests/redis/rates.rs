@@ -30,7 +30,8 @@ async fn arrivals(
             let throttle = (**worker).clone();
             running.spawn(async move {
                 let mut arrivals = Vec::new();
-                let (there, waiter) = (path("big"), bulk());
+                let there = path("big");
+                let waiter = bulk();
                 let token = || throttle.token(&there, &limits, &waiter);
                 while let Ok(()) = tokio::time::timeout_at(end, token()).await {
                     arrivals.push(Instant::now());
@@ -89,7 +90,8 @@ async fn returned_tokens_do_not_overfill_the_bucket() {
     workers[0].token(&path("big"), &limits).await;
     // Wait until the leased tokens have almost expired.
     tokio::time::sleep(LEASE * 4 / 5).await;
-    let (start, mut count) = (Instant::now(), 0.0);
+    let start = Instant::now();
+    let mut count = 0.0;
     for worker in &workers {
         while worker.take(&path("big"), &limits).await.is_ok() {
             count += 1.0;
@@ -159,7 +161,8 @@ async fn waiters_are_served_in_turn() {
     let limits = limits("50/s", 1).with_burst(1);
     let served = std::sync::Mutex::new(Vec::new());
     let session = |name| {
-        let (worker, served) = (&worker, &served);
+        let worker = &worker;
+        let served = &served;
         async move {
             worker.token(&path("big"), &limits).await;
             served.lock().unwrap().push(name);
@@ -199,7 +202,8 @@ async fn a_new_rate_applies_to_waiters() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     let there = path("big");
-    let (hourly, faster) = (limits("1/h", 1), limits("10/s", 1));
+    let hourly = limits("1/h", 1);
+    let faster = limits("10/s", 1);
     worker.token(&there, &hourly).await;
     let start = Instant::now();
     tokio::join!(worker.token(&there, &hourly), worker.token(&there, &faster));

@@ -21,7 +21,8 @@ async fn waited(
     holder: Arc<dyn Waiter>,
     slot_waiter: Arc<dyn Waiter>,
 ) -> Duration {
-    let (there, limits) = (path("big"), limits("1000/s", 1));
+    let there = path("big");
+    let limits = limits("1000/s", 1);
     let slot = worker.slot(&there, &limits, &holder).await.unwrap();
     slot.token(&limits).await;
     let asked = Instant::now();
@@ -62,7 +63,8 @@ async fn a_slot_yields_to_the_same_or_a_lower_class_after_a_delay() {
 async fn a_slot_yields_only_after_its_first_message() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
-    let (there, limits) = (path("big"), limits("1000/s", 1));
+    let there = path("big");
+    let limits = limits("1000/s", 1);
     let slot = worker.slot(&there, &limits, &bulk()).await.unwrap();
     let urgent = urgent();
     let waiting = worker.slot(&there, &limits, &urgent);
@@ -80,8 +82,10 @@ async fn a_slot_yields_only_after_its_first_message() {
 async fn the_next_slot_goes_to_a_waiter_without_one() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
-    let (there, limits) = (path("big"), Limits::new(None, 2));
-    let (many, none) = (bulk(), bulk());
+    let there = path("big");
+    let limits = Limits::new(None, 2);
+    let many = bulk();
+    let none = bulk();
     let mut held = Vec::new();
     for _ in 0..2 {
         held.push(worker.slot(&there, &limits, &many).await.unwrap());
@@ -103,9 +107,12 @@ async fn the_next_slot_goes_to_a_waiter_without_one() {
 #[tokio::test]
 async fn another_workers_released_slot_goes_to_a_waiter_without_one() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
-    let (there, limits) = (path("big"), Limits::new(None, 2));
-    let (many, none) = (bulk(), bulk());
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
+    let there = path("big");
+    let limits = Limits::new(None, 2);
+    let many = bulk();
+    let none = bulk();
     let _held = one.slot(&there, &limits, &many).await.unwrap();
     let others = two.open(&there, &limits).await.unwrap();
     let waiting = one.slot(&there, &limits, &none);
@@ -124,7 +131,8 @@ async fn another_workers_released_slot_goes_to_a_waiter_without_one() {
 async fn a_waiter_that_stops_leaves_no_slot_behind() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
-    let (there, limits) = (path("big"), Limits::new(None, 1));
+    let there = path("big");
+    let limits = Limits::new(None, 1);
     let slot = worker.open(&there, &limits).await.unwrap();
     {
         let slot_waiter = bulk();

@@ -13,7 +13,8 @@ const SLOTS: &str = "ZCARD {test}:slots:big|mta-1";
 #[tokio::test]
 async fn two_workers_share_the_connections_of_a_path() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     let limits = limits("100/s", 3);
     let held = [
         one.open(&path("big"), &limits).await.unwrap(),
@@ -80,7 +81,8 @@ async fn a_slot_that_is_held_outlives_its_time_to_live() {
 #[tokio::test]
 async fn a_dead_workers_slots_come_back() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     let limits = limits("100/s", 1);
     let slot = one.open(&path("big"), &limits).await.unwrap();
     one.die();
@@ -92,7 +94,8 @@ async fn a_dead_workers_slots_come_back() {
 #[tokio::test]
 async fn a_stopping_worker_releases_its_slots_and_deregisters() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     assert_eq!(two.workers(), 2);
     let slot = one.open(&path("big"), &limits("100/s", 1)).await.unwrap();
     drop(slot);
@@ -127,7 +130,7 @@ async fn a_cancelled_request_leaks_no_slot() {
     let worker = Worker::join(&server, "one").await;
     let limits = limits("100/s", 1);
     {
-        let (there, limits) = (path("big"), limits);
+        let there = path("big");
         tokio::select! {
             biased;
             _ = worker.open(&there, &limits) => panic!("answered before it could be abandoned"),
@@ -155,10 +158,11 @@ async fn every_key_expires() {
 #[tokio::test]
 async fn a_full_worker_gives_up_a_slot() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     for connections in [1, 3] {
-        let (there, limits) =
-            (path(&format!("takes-{connections}")), limits("1000/s", connections));
+        let there = path(&format!("takes-{connections}"));
+        let limits = limits("1000/s", connections);
         let mut held = Vec::new();
         for _ in 0..connections {
             held.push(one.open(&there, &limits).await.unwrap());
@@ -196,7 +200,8 @@ async fn a_full_worker_gives_up_a_slot() {
 #[tokio::test]
 async fn the_preemption_request_of_a_stopped_worker_expires() {
     let server = RedisServer::start();
-    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
+    let one = Worker::join(&server, "one").await;
+    let two = Worker::join(&server, "two").await;
     let limits = limits("100/s", 1);
     let slot = one.open(&path("big"), &limits).await.unwrap();
     assert!(two.open(&path("big"), &limits).await.is_err());

@@ -51,7 +51,8 @@ pub fn fuzz(html: &[u8]) {
 
     // html5gum misspells this element.
     if memmem::find(&html.to_ascii_lowercase(), b"noframe").is_none() {
-        let (mut now, before) = (tokens(&rewritten), tokens(html));
+        let mut now = tokens(&rewritten);
+        let before = tokens(html);
         let pixel = tokens(pixel.as_bytes());
         let at = now.iter().position(|token| *token == pixel[0]);
         now.remove(at.expect("the pixel is an element"));

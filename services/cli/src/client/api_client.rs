@@ -122,7 +122,8 @@ impl ApiClient {
 async fn all_pages<T>(
     mut ask: impl AsyncFnMut(String) -> Result<(Vec<T>, String), Status>,
 ) -> Result<Vec<T>, Status> {
-    let (mut all, mut token) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut token = String::new();
     loop {
         let (page, next) = ask(token).await?;
         all.extend(page);

@@ -127,7 +127,8 @@ fn add_result(table: &mut Table, result: &BlocklistResult) {
 }
 
 fn add_listing(table: &mut Table, listing: &Listing) {
-    let (codes, since) = (listing.codes.join(", "), local_time(listing.since.as_ref(), "-"));
+    let codes = listing.codes.join(", ");
+    let since = local_time(listing.since.as_ref(), "-");
     table.note(Prose("listed by"), &format!("{} ({codes}) since {since}", listing.list));
     table.note(Prose("reason"), &listing.reason);
     table.note(Text("ask for removal"), &listing.removal_url);
@@ -135,12 +136,13 @@ fn add_listing(table: &mut Table, listing: &Listing) {
         table.note(Text("counted since"), &local_time(listing.counted_since.as_ref(), ""));
     }
     for refusals in &listing.refusals {
-        let (count, provider) = (plural(refusals.count, "attempt"), &refusals.provider);
+        let count = plural(refusals.count, "attempt");
+        let provider = &refusals.provider;
         table.note(Prose("refused"), &format!("{count} by {provider}: {}", refusals.example));
     }
     for tenant in &listing.tenants {
-        let (attempts, complaints) =
-            (plural(tenant.attempts, "attempt"), plural(tenant.complaints, "complaint"));
+        let attempts = plural(tenant.attempts, "attempt");
+        let complaints = plural(tenant.complaints, "complaint");
         let text = format!(
             "{}, with {attempts}, {} to dead addresses, {complaints}",
             tenant.tenant, tenant.dead_addresses

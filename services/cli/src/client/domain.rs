@@ -111,7 +111,8 @@ struct DkimArgs {
 
 impl DkimArgs {
     fn options(&self) -> anyhow::Result<DkimOptions> {
-        let (selector, file) = (self.dkim_selector.as_deref(), self.dkim_key_file.as_deref());
+        let selector = self.dkim_selector.as_deref();
+        let file = self.dkim_key_file.as_deref();
         let options = dkim_options(&self.dkim_algorithms, selector, file);
         options.context("--dkim-key-file").map_err(refused)
     }
@@ -167,7 +168,8 @@ pub(crate) async fn run(args: &DomainArgs) -> anyhow::Result<ExitCode> {
         DomainCommand::Verify(one) => verify(one).await,
         DomainCommand::Reports(args) => reports::run(args).await,
         DomainCommand::RotateDkim(RotateArgs { one, dkim }) => {
-            let ((tenant, name), dkim) = (one.names(), Some(dkim.options()?));
+            let (tenant, name) = one.names();
+            let dkim = Some(dkim.options()?);
             let request = RotateDkimRequest { tenant, name, revision: 0, dkim };
             one.show(async |client| client.admin().rotate_dkim(request).await).await
         }
@@ -218,7 +220,8 @@ impl Format {
 }
 
 async fn add(args: &AddArgs) -> anyhow::Result<ExitCode> {
-    let ((tenant, name), dkim) = (args.one.names(), Some(args.dkim.options()?));
+    let (tenant, name) = args.one.names();
+    let dkim = Some(args.dkim.options()?);
     let return_path_label = args.return_path_label.clone().unwrap_or_default();
     let request = AddDomainRequest { tenant, name, dkim, return_path_label };
     args.one.show(async |client| client.admin().add_domain(request).await).await
@@ -229,7 +232,8 @@ async fn verify(args: &OneArgs) -> anyhow::Result<ExitCode> {
     let request = VerifyDomainRequest { tenant, name };
     let call = async |client: &ApiClient| client.admin().verify_domain(request).await;
     let show = |answer: Response<SendingDomain>, format: Format| {
-        let (page, state) = (findings(answer.get_ref()), answer.get_ref().state());
+        let page = findings(answer.get_ref());
+        let state = answer.get_ref().state();
         format.print(&[answer.into_inner()], page)?;
         Ok(if state == DomainState::Verified { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     };

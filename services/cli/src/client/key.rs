@@ -122,7 +122,9 @@ fn show_new(created: CreateKeyResponse, output: Output) -> anyhow::Result<()> {
     let key = created.key.unwrap_or_default();
     match output {
         Output::Text => {
-            let (name, tenant, scopes) = (&key.name, &key.tenant, scopes_of(&key));
+            let name = &key.name;
+            let tenant = &key.tenant;
+            let scopes = scopes_of(&key);
             let expires = local_time(key.expires_at.as_ref(), "never");
             print_stderr(format!(
                 "API key {name} of tenant {tenant}; scopes {scopes}; expires {expires}.\nIts secret is shown only this once:"

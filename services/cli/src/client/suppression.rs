@@ -229,7 +229,8 @@ async fn add(args: &AddArgs) -> anyhow::Result<ExitCode> {
 }
 
 async fn list(client: &ApiClient, args: &ListArgs) -> anyhow::Result<()> {
-    let (output, mut has_header) = (args.common.output, false);
+    let output = args.common.output;
+    let mut has_header = false;
     let mut table = |page: &[Suppression]| {
         let mut table = print::table(page);
         if std::mem::replace(&mut has_header, true) {

@@ -149,12 +149,14 @@ async fn call(
             Answer::Tenants(change(client, &tenant, &args.paths(), settings).await?)
         }
         Host(args) => {
-            let (name, label) = (args.domain.clone(), args.label.clone().unwrap_or_default());
+            let name = args.domain.clone();
+            let label = args.label.clone().unwrap_or_default();
             let request = SetTrackingHostRequest { tenant, name, label };
             Answer::Domain(Box::new(tracking.set_tracking_host(request).await?.into_inner()))
         }
         OptOut(args) | OptIn(args) => {
-            let (address, opted_out) = (args.address.clone(), matches!(command, OptOut(_)));
+            let address = args.address.clone();
+            let opted_out = matches!(command, OptOut(_));
             let request = SetOptOutRequest { tenant, address, opted_out };
             Answer::OptOut(tracking.set_opt_out(request).await?.into_inner())
         }

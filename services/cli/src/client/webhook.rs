@@ -99,7 +99,8 @@ pub(crate) async fn run(args: &WebhookArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         WebhookCommand::Add(args) => add(args).await,
         WebhookCommand::Change(args) => {
-            let ((tenant, name), settings) = (args.webhook.names(), args.settings()?);
+            let (tenant, name) = args.webhook.names();
+            let settings = args.settings()?;
             let request = ChangeWebhookRequest { tenant, name, settings: Some(settings) };
             args.webhook.show(async |client| client.webhooks().change(request).await).await
         }
@@ -161,7 +162,8 @@ fn show_new(added: AddWebhookResponse, output: Output) -> anyhow::Result<()> {
     match output {
         Output::Text if added.secret.is_empty() => print::webhooks(&[webhook], output),
         Output::Text => {
-            let (name, url) = (&webhook.name, &webhook.url);
+            let name = &webhook.name;
+            let url = &webhook.url;
             let key = verification_key(&webhook.public_key);
             print_stderr(format!(
                 "Webhook {name} posts to {url}.\n{key}Its signing secret is shown only this once:"

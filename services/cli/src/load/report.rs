@@ -50,7 +50,8 @@ impl Report {
         let (at, before) = self.last_line;
         if at.elapsed() >= LINE_INTERVAL {
             let rate = (self.accepted - before) as f64 / at.elapsed().as_secs_f64();
-            let (accepted, expected) = (self.accepted, self.expected);
+            let accepted = self.accepted;
+            let expected = self.expected;
             print_stderr(format!("{accepted:>9} of {expected} accepted, {rate:>7.0}/s"));
             self.last_line = (Instant::now(), self.accepted);
         }

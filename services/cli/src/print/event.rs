@@ -15,7 +15,8 @@ pub fn event_kind(event: &Event) -> String {
 /// One event on one line: its time in `zone`, its kind and its details.
 pub fn event_line(event: &Event, zone: &TimeZone) -> String {
     let at = time_in(event.occurred_at.as_ref(), zone).unwrap_or_default();
-    let (kind, details) = (event_kind(event), event_details(event, zone));
+    let kind = event_kind(event);
+    let details = event_details(event, zone);
     escape_line(format!("{at}  {kind:<11} {details}").trim_end())
 }
 

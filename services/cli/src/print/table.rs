@@ -109,7 +109,8 @@ impl Table {
 
     /// Adds a row with one cell for each column.
     pub fn row(&mut self, cells: impl Into<Vec<Cell>>) {
-        let (cells, notes) = (cells.into(), Vec::new());
+        let cells = cells.into();
+        let notes = Vec::new();
         self.rows.push(Row { cells, notes });
     }
 
@@ -128,7 +129,8 @@ impl Table {
         let header = self.has_header.then(|| self.header(widths.len()));
         let mut layout = Vec::new();
         for row in header.iter().chain(&self.rows) {
-            let (mut cells, mut height) = (Vec::new(), 1);
+            let mut cells = Vec::new();
+            let mut height = 1;
             for (cell, width) in row.cells.iter().zip(&widths) {
                 let lines = if cell.text.chars().count() > *width {
                     wrap(&cell.text, *width)
@@ -158,7 +160,8 @@ impl Table {
     fn header(&self, shown: usize) -> Row {
         let names = self.columns.iter().take(shown);
         let cells = names.map(|column| Cell::toned(Tone::Heading, column.name()));
-        let (cells, notes) = (cells.collect(), Vec::new());
+        let cells = cells.collect();
+        let notes = Vec::new();
         Row { cells, notes }
     }
 

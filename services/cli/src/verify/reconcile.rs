@@ -114,7 +114,8 @@ impl Reconciler {
             let line = line?;
             let mut fields = line.split(SEPARATOR);
             let mut field = || fields.next().unwrap_or_default();
-            let (message, recipient) = (field(), field());
+            let message = field();
+            let recipient = field();
             if (message, recipient) != (record.message.as_str(), record.recipient.as_str()) {
                 reconciliation.close(&record, self.has_ledger, overdue_before);
                 record = JobRecord::of(message, recipient);

@@ -55,7 +55,8 @@ pub(crate) async fn events(visit: Visit) -> Outcome {
     let answers = api.messages().watch(request).await?.into_inner();
     let asked = WhoAmIRequest { session: visit.session_id.clone() };
     let check_session = move |batch| {
-        let (mut identity, asked) = (api.identity(), asked.clone());
+        let mut identity = api.identity();
+        let asked = asked.clone();
         async move { identity.who_am_i(asked).await.map(|_| batch) }
     };
     let batches = answers

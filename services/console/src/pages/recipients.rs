@@ -169,7 +169,9 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
 
 /// The next page of the API that has suppressions with the chosen reason, and its token. It has only these.
 async fn listed(visit: &Visit) -> Result<(String, ListSuppressionsResponse), Status> {
-    let (mut token, reason, mut read) = (visit.text("page"), visit.text("reason"), 0);
+    let mut token = visit.text("page");
+    let reason = visit.text("reason");
+    let mut read = 0;
     loop {
         let request =
             ListSuppressionsRequest { tenant: visit.tenant.clone(), page_token: token.clone() };

@@ -54,7 +54,8 @@ fn quotas(visit: &Visit, usage: &Usage) -> Html {
         ago(usage.resets_at, visit.now),
         meter(Tone::Info, usage.messages_today, quotas.messages_per_day)
     );
-    let (rate, recipients) = (quotas.messages_per_second, quotas.max_recipients);
+    let rate = quotas.messages_per_second;
+    let recipients = quotas.max_recipients;
     facts([
         ("Today", limit(quotas.messages_per_day, today)),
         ("Rate", limit(rate.into(), html!("{} a second", number(rate)))),
@@ -85,7 +86,8 @@ fn tracking(visit: &Visit, tenant: &Tenant) -> Card {
 }
 
 pub(crate) async fn set_tracking(visit: Visit) -> Outcome {
-    let (track, hosts) = (visit.all("track"), visit.text("exempt_hosts").replace(',', " "));
+    let track = visit.all("track");
+    let hosts = visit.text("exempt_hosts").replace(',', " ");
     let mode = if track.contains(&"individual") {
         TrackingMode::Individual
     } else {

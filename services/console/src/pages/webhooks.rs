@@ -202,7 +202,8 @@ fn with_period(replay: Form, webhook: &Webhook) -> Form {
 }
 
 pub(crate) async fn test(visit: Visit) -> Outcome {
-    let (tenant, name) = (visit.tenant.clone(), visit.text("name"));
+    let tenant = visit.tenant.clone();
+    let name = visit.text("name");
     let back = url(&visit, &name);
     let attempt =
         visit.api.webhooks().test(TestWebhookRequest { tenant, name }).await?.into_inner();
@@ -239,7 +240,8 @@ pub(crate) async fn switch(visit: Visit) -> Outcome {
 }
 
 pub(crate) async fn rotate(visit: Visit) -> Outcome {
-    let (tenant, name) = (visit.tenant.clone(), visit.text("name"));
+    let tenant = visit.tenant.clone();
+    let name = visit.text("name");
     let back = url(&visit, &name);
     let request = RotateWebhookSecretRequest { tenant, name };
     let secret = visit.api.webhooks().rotate_secret(request).await?.into_inner().secret;
@@ -247,7 +249,8 @@ pub(crate) async fn rotate(visit: Visit) -> Outcome {
 }
 
 pub(crate) async fn remove(visit: Visit) -> Outcome {
-    let (tenant, name) = (visit.tenant.clone(), visit.text("name"));
+    let tenant = visit.tenant.clone();
+    let name = visit.text("name");
     visit.api.webhooks().remove(RemoveWebhookRequest { tenant, name }).await?;
     done(visit.url("/webhooks"), "The webhook was removed.")
 }

@@ -23,8 +23,8 @@ impl Calendar<'_> {
         value: &str,
     ) -> Result<(), Status> {
         let (first, last) = value.split_once("..").unwrap_or((value, value));
-        let (first, end) =
-            (self.date(first), self.date(last).and_then(|last| last.tomorrow().ok()));
+        let first = self.date(first);
+        let end = self.date(last).and_then(|last| last.tomorrow().ok());
         let (first, end) = first.zip(end).ok_or_else(|| unknown(filter, value))?;
         let midnight = |date| Some(api::timestamp_to_wire(self.zone.midnight(date)));
         if filter != "until" {

@@ -126,7 +126,9 @@ impl Chart {
 
     fn slot(&self, index: usize, top: f64) -> Slot {
         let bar = &self.bars[index];
-        let (mut parts, mut floor, mut readout) = (Vec::new(), 100.0, bar.label.clone());
+        let mut parts = Vec::new();
+        let mut floor = 100.0;
+        let mut readout = bar.label.clone();
         let whole = self.slot_width() * BAR_WIDTH;
         let left = (index as f64 + 0.5) * self.slot_width() - whole / 2.0;
         let share = whole / self.series.len() as f64;

@@ -48,7 +48,9 @@ impl Page {
         let is_after = |(key, _): &(String, E)| parts(key).gt(parts(&self.after));
         let mut entries: Vec<(String, E)> = entries.filter(is_after).collect();
         entries.sort_by(|(a, _), (b, _)| parts(a).cmp(parts(b)));
-        let (mut page, mut bytes, mut last) = (Vec::new(), 0, String::new());
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        let mut last = String::new();
         for (key, entry) in entries {
             let shown = show(entry);
             bytes += shown.encoded_len();
@@ -97,7 +99,9 @@ mod tests {
     #[test]
     fn every_entry_is_on_one_page_also_if_others_are_removed_meanwhile() {
         for removes in [false, true] {
-            let (mut known, mut listed, mut token) = (KEYS.to_vec(), Vec::new(), String::new());
+            let mut known = KEYS.to_vec();
+            let mut listed = Vec::new();
+            let mut token = String::new();
             for length in [2, 2, 1] {
                 let (page, next) = two_of(&known, &token);
                 assert_eq!(page.len(), length, "{page:?}");

@@ -100,7 +100,8 @@ pub(crate) async fn check(dns: &impl Dns, domain: &str, record: DnsRecord) -> Dn
     if record.remove_after.is_some() {
         return record;
     }
-    let (name, value) = (record.name.as_str(), record.value.as_str());
+    let name = record.name.as_str();
+    let value = record.value.as_str();
     let finding = match record.purpose() {
         RecordPurpose::Dkim => dkim::check(dns, domain, name, value).await,
         RecordPurpose::ReturnPathSpf => spf::check(dns, domain, name, value).await,

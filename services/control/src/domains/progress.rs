@@ -52,7 +52,8 @@ pub(crate) fn after_check(
         (false, DomainState::Verified | DomainState::Degraded) => DomainState::Degraded,
     };
     if state != domain.state {
-        (domain.state, domain.since) = (state, now);
+        domain.state = state;
+        domain.since = now;
     }
     domain
 }
@@ -125,7 +126,8 @@ mod tests {
             stage: *stage,
             since: Timestamp::UNIX_EPOCH,
         };
-        let (tenant, name) = ("acme".parse().unwrap(), "shop.example".parse().unwrap());
+        let tenant = "acme".parse().unwrap();
+        let name = "shop.example".parse().unwrap();
         SendingDomain {
             state,
             keys: stages.iter().enumerate().map(key).collect(),

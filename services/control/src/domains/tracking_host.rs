@@ -26,7 +26,8 @@ impl Domains {
     ) -> Result<v1::SendingDomain, Status> {
         let mut domain = found.domain.clone();
         if domain.tracking_label != label {
-            (domain.tracking_label, domain.tracking_host_works) = (label, false);
+            domain.tracking_label = label;
+            domain.tracking_host_works = false;
         }
         let stored = self.store(&domain, Some(found.revision)).await;
         let stored = stored.map_err(|error| not_changed(&domain.name, &error))?;
@@ -51,7 +52,8 @@ impl Domains {
         &self,
         domain: &mut SendingDomain,
     ) -> Option<DnsRecord> {
-        let (mut record, base) = (self.tracking_record(domain)?, self.tracking_url.as_ref()?);
+        let mut record = self.tracking_record(domain)?;
+        let base = self.tracking_url.as_ref()?;
         let (status, advice) = match self.dns.cname(&record.name).await {
             Answer::Silence => {
                 (RecordStatus::Unknown, "DNS did not answer; try again later".to_owned())
@@ -79,7 +81,8 @@ impl Domains {
 
 /// The status of a CNAME record that was found, and the advice.
 async fn judge(record: &DnsRecord, base: &BaseUrl) -> (RecordStatus, String) {
-    let (host, own) = (&record.name, base.host());
+    let host = &record.name;
+    let own = base.host();
     if !record.found.contains(&record.value) {
         let advice =
             format!("point it to {own}, with a dot at the end; until then, links use that host");

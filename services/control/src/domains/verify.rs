@@ -125,7 +125,8 @@ impl Domains {
 
     /// Logs the changes of a domain, and records an event if its state has changed.
     async fn report_changes(&self, before: &SendingDomain, now: &SendingDomain) {
-        let (tenant, domain) = (&now.tenant, &now.name);
+        let tenant = &now.tenant;
+        let domain = &now.name;
         if before.keys_at(KeyStage::Next).next().is_some()
             && now.keys_at(KeyStage::Next).next().is_none()
         {

@@ -52,7 +52,8 @@ pub(crate) async fn start(
     tasks: &Tasks,
 ) {
     let queue = records.queue();
-    let (records, orders) = (records.follow().await, records.follow().await);
+    let orders = records.follow().await;
+    let records = records.follow().await;
     let events = records::event_recorder(queue, tasks);
     let guard = Guard {
         records,
@@ -112,7 +113,8 @@ impl Guard {
         tracing::info!("guard leading");
         let since = self.feed.resume(lead.reached).await?;
         let mut batches = self.feed.tail(since).await.context("follow events")?;
-        let (mut store_at, mut sweep_at) = (Instant::now() + STORE_INTERVAL, Instant::now());
+        let mut store_at = Instant::now() + STORE_INTERVAL;
+        let mut sweep_at = Instant::now();
         loop {
             let mut review = pin!(sleep_until(Instant::now() + REVIEW_INTERVAL));
             loop {
@@ -168,7 +170,8 @@ impl Guard {
     }
 
     fn count(&mut self, lead: &mut Lead, batch: &Batch) {
-        let (now, (plan, _)) = (self.clock.now(), self.directory.source_plan().unwrap_or_default());
+        let now = self.clock.now();
+        let (plan, _) = self.directory.source_plan().unwrap_or_default();
         lead.reached = batch.cursor;
         let releases = self.pauses.releases(now);
         // A pause must not hold back the notice about it.
@@ -191,7 +194,8 @@ impl Guard {
             if let Some(hop) = &event.hop {
                 // Events name the default source by `delivery.source`.
                 let source = Some(hop.source.as_str()).filter(|name| plan.has_source(name));
-                let (source, sent_at) = (source.unwrap_or(DEFAULT_NAME), counted.mail.sent_at);
+                let source = source.unwrap_or(DEFAULT_NAME);
+                let sent_at = counted.mail.sent_at;
                 lead.position.count(source, sent_at, &counted.counts);
             }
             if let Some(tally) = self.open(&mut lead.tallies, &event.tenant) {

@@ -58,7 +58,8 @@ fn entry(event: api::v1::Event) -> Option<TimelineEntry> {
         return None;
     }
     // The wire's id tells the opens and clicks of a job apart.
-    let (event_id, encoded) = (event.id.clone(), event.encode_to_vec().into());
+    let event_id = event.id.clone();
+    let encoded = event.encode_to_vec().into();
     match api::event_from_wire(event) {
         Ok(event) => Some(TimelineEntry {
             event_id,

@@ -114,7 +114,8 @@ impl Counter {
         let since = self.feed.resume(from).await?;
         let (plan, _) = self.directory.source_plan().map_err(anyhow::Error::msg)?;
         let mut batches = self.feed.recorded(since).await?;
-        let (deadline, mut reached) = (Instant::now() + ROUND_TIME, from);
+        let deadline = Instant::now() + ROUND_TIME;
+        let mut reached = from;
         while let Some(batch) = batches.try_next().await.context("read events")? {
             reached = batch.cursor;
             count_batch(tallies, &batch, &plan, self.clock.now());
@@ -141,7 +142,9 @@ impl Counter {
             Err(error) => return Err(error.into()),
         }
         for change in &tally.changes {
-            let (provider, stage, step) = (&change.provider, change.stage, change.step);
+            let provider = &change.provider;
+            let stage = change.stage;
+            let step = change.step;
             tracing::info!(source, provider, stage, %step, "warm-up stage changed");
         }
         Ok(())
@@ -168,7 +171,9 @@ fn count_batch(tallies: &mut Tallies, batch: &Batch, plan: &SourcePlan, now: Tim
 }
 
 fn event(source: &str, warm_up: &WarmUp, change: &Change, now: Timestamp) -> v1::Event {
-    let (provider, stage, step) = (&change.provider, change.stage, change.step);
+    let provider = &change.provider;
+    let stage = change.stage;
+    let step = change.step;
     let state = match warm_up.schedule.cap(stage) {
         Some(cap) => format!("stage {stage}, {cap} messages a day"),
         None => "warm, without a cap".to_owned(),

@@ -86,7 +86,8 @@ pub(super) fn that_fit<T: Message>(parts: impl Iterator<Item = T>) -> Vec<T> {
 
 fn entry(mail: &Mail, state_event: Option<&[u8]>) -> v1::LogEntry {
     let event = |rest| api::logged_event(&mail.tenant, mail.job, &mail.details, rest);
-    let (accepted, outcome) = (event(None), &mail.outcome);
+    let accepted = event(None);
+    let outcome = &mail.outcome;
     v1::LogEntry {
         tenant: accepted.tenant,
         job_id: accepted.job_id,

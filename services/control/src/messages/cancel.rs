@@ -48,7 +48,9 @@ impl MessagesService {
         }
         self.acquire_answer_memory(tenant, permits).await?;
         let recent = found.map(|found| found.jobs).unwrap_or_default();
-        let (now, mut response, mut unreadable) = (Instant::now(), CancelResponse::default(), None);
+        let now = Instant::now();
+        let mut response = CancelResponse::default();
+        let mut unreadable = None;
         for (job, waiting) in self.jobs(tenant, &recent, &logged).await? {
             match waiting {
                 Ok(Some((class, destination))) => {
@@ -84,8 +86,8 @@ impl MessagesService {
         logged: &[Mail],
     ) -> Result<Vec<(JobId, Result<Waiting, Status>)>, Status> {
         let ended = logged.iter().filter(|mail| mail.outcome.state > State::Deferred);
-        let (ended, mut jobs): (HashSet<JobId>, _) =
-            (ended.map(|mail| mail.job).collect(), Vec::new());
+        let ended: HashSet<JobId> = ended.map(|mail| mail.job).collect();
+        let mut jobs = Vec::new();
         for part in recent.chunks(READ_CONCURRENCY) {
             let timelines = self.history.timelines(tenant, part).await;
             for (job, timeline) in timelines.map_err(history_unavailable)? {
@@ -176,7 +178,8 @@ mod tests {
             let timeline = Timeline { message: MessageId::fresh(), events: events.collect() };
             cancellable(job, &timeline)
         };
-        let (accepted, delivered) = (v1::EventKind::Accepted, v1::EventKind::Delivered);
+        let accepted = v1::EventKind::Accepted;
+        let delivered = v1::EventKind::Delivered;
         let unknown = 1000;
         let waiting = Some((Class::Bulk, "gmail.example".parse::<Domain>().unwrap()));
         assert_eq!(cancellable(&[accepted.into(), unknown]).unwrap(), waiting);

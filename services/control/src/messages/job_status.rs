@@ -118,7 +118,8 @@ mod tests {
     /// The state and the events of a job with these kinds of events. `Unspecified` stands for a
     /// suppression at submission.
     fn status(kinds: &[v1::EventKind]) -> (JobState, Vec<v1::EventKind>) {
-        let (job, message) = (JobId::fresh(), MessageId::fresh());
+        let job = JobId::fresh();
+        let message = MessageId::fresh();
         let event = |kind: &v1::EventKind| {
             let at_submission = *kind == v1::EventKind::Unspecified;
             let kind = if at_submission { v1::EventKind::Suppressed } else { *kind };

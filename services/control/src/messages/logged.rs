@@ -44,7 +44,8 @@ impl Logged {
         };
         let mut mail = log.mail(tenant, id).await.map_err(log::status)?;
         mail.retain(|it| {
-            let (recipient, at) = (it.details.recipient_key, it.details.accepted_at);
+            let recipient = it.details.recipient_key;
+            let at = it.details.accepted_at;
             !self.directory.was_removed_since(tenant, at)
                 && !self.erasures.erased_since(tenant, recipient, at)
         });
@@ -88,7 +89,8 @@ impl Logged {
             ..GetResponse::default()
         };
         let jobs: Vec<JobId> = mail.iter().map(|mail| mail.job).collect();
-        let (skipped, mut bytes) = (jobs.len() - jobs_after(&jobs, token)?.len(), 0);
+        let skipped = jobs.len() - jobs_after(&jobs, token)?.len();
+        let mut bytes = 0;
         for part in mail[skipped..].chunks(READ_CONCURRENCY) {
             for status in self.statuses(log, tenant, part).await? {
                 bytes += status.encoded_len();
@@ -112,7 +114,8 @@ impl Logged {
         let jobs: Vec<JobId> = mail.iter().map(|mail| mail.job).collect();
         let (logged, recent) =
             tokio::join!(log.events(tenant, mail), self.history.timelines(tenant, &jobs));
-        let (logged, recent) = (logged.map_err(log::status)?, recent.unwrap_or_default());
+        let logged = logged.map_err(log::status)?;
+        let recent = recent.unwrap_or_default();
         let status = |mail: &Mail| {
             let accepted = (mail.outcome.state != State::NotQueued).then_some(None);
             let rests = logged.get(&mail.job).into_iter().flatten();

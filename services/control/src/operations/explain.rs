@@ -90,7 +90,8 @@ impl Case<'_> {
 
     /// Classifies the last refusal.
     fn diagnose(&self, classifier: &Classifier) -> Option<Diagnosis> {
-        let (last, reply) = (self.last, self.last.reply.as_ref()?);
+        let last = self.last;
+        let reply = self.last.reply.as_ref()?;
         if last.kind == EventKind::Delivered {
             return None;
         }
@@ -104,7 +105,8 @@ impl Case<'_> {
     }
 
     fn wait(&self, diagnosis: Option<&Diagnosis>) -> Wait {
-        let (last, planned) = (self.last, self.last.next_attempt_at);
+        let last = self.last;
+        let planned = self.last.next_attempt_at;
         let wait = |cause, waits_for: &str, remedy: &str| Wait {
             cause,
             waits_for: waits_for.to_owned(),
@@ -243,7 +245,8 @@ impl Case<'_> {
 
     /// Describes what limits the mail to a provider, and the remedy.
     fn limited(&self, provider: &ProviderTraffic) -> (String, String) {
-        let (name, detail) = (&provider.provider, &provider.detail);
+        let name = &provider.provider;
+        let detail = &provider.detail;
         let limit = match provider.limit() {
             Limit::CircuitBreaker => refusal(provider),
             Limit::Unspecified if has_failed_last(provider) => refusal(provider),
@@ -307,11 +310,13 @@ impl Case<'_> {
 
     /// Describes why mail to a provider fails, and the remedy.
     fn failing(&self, provider: &ProviderTraffic, limit: Limit) -> (String, String) {
-        let (name, detail) = (&provider.provider, &provider.detail);
+        let name = &provider.provider;
+        let detail = &provider.detail;
         let ending = |text: &str| {
             if self.is_tenant || text.is_empty() { ".".to_owned() } else { format!(": {text}") }
         };
-        let (failure, silence) = (ending(&provider.failure), ending(detail));
+        let failure = ending(&provider.failure);
+        let silence = ending(detail);
         match limit {
             Limit::CircuitBreaker => (
                 format!("A connection to {name}. The last attempt failed{failure}"),

@@ -26,7 +26,8 @@ impl Forecast {
             Class::Transactional => provider.warm_up_per_day,
         };
         let group = |name: &str| provider_group(&Provider::new(name)).to_owned();
-        let (own, traffic) = (group(&provider.provider), snapshot.reports.traffic.iter());
+        let own = group(&provider.provider);
+        let traffic = snapshot.reports.traffic.iter();
         let traffic = traffic.filter(|row| group(&row.provider) == own);
         let domains: HashSet<&str> = traffic.map(|row| row.domain.as_str()).collect();
         let campaign = job.labels.campaign.as_str();

@@ -253,7 +253,8 @@ fn not_asked(error: &QueueError) -> Status {
 /// The provider's `traffic` with the limit of the job's own pool, if a worker has named one.
 fn as_seen_by(held: Option<&HeldJob>, mut traffic: ProviderTraffic) -> ProviderTraffic {
     if let Some(held) = held.filter(|held| held.limit() != Limit::Unspecified) {
-        (traffic.limit, traffic.detail) = (held.limit, held.detail.clone());
+        traffic.limit = held.limit;
+        traffic.detail = held.detail.clone();
     }
     traffic
 }

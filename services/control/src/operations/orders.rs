@@ -45,7 +45,8 @@ pub(crate) struct Orders {
 impl Orders {
     /// The suspensions in force, sorted by their end.
     pub(super) fn suspensions(&self) -> Vec<Arc<Order>> {
-        let (records, now) = (self.known.list("suspend.").into_iter(), self.clock.now());
+        let records = self.known.list("suspend.").into_iter();
+        let now = self.clock.now();
         let orders = records.filter_map(|(_, record)| record.value.ok());
         let mut holding: Vec<Arc<Order>> = orders.filter(|order| order.is_in_force(now)).collect();
         holding.sort_by_key(|order| order.until);
@@ -183,7 +184,8 @@ impl Orders {
     /// scheduled meanwhile. It retries until it succeeds, even if the caller disconnects.
     async fn hasten(&self, filter: JobFilter, at: Timestamp) -> Result<u64, Status> {
         let filter = Arc::new(filter);
-        let (publisher, end) = (self.publisher.clone(), self.tasks.shutdown().clone());
+        let publisher = self.publisher.clone();
+        let end = self.tasks.shutdown().clone();
         let rest = Arc::clone(&filter);
         self.tasks.spawn("reschedule remaining jobs", async move {
             while !end.is_requested() {
@@ -345,7 +347,8 @@ mod tests {
             hold: None,
         };
         let many = |order: &Order, count| std::iter::repeat_n(Arc::new(order.clone()), count);
-        let (own, imposed) = (order("acme", Issuer::Tenant), order("acme", Issuer::Administrator));
+        let own = order("acme", Issuer::Tenant);
+        let imposed = order("acme", Issuer::Administrator);
         assert!(has_room(many(&own, 999), &own));
         assert!(!has_room(many(&own, 1000), &own));
         assert!(has_room(many(&own, 1000), &imposed));

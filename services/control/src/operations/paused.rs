@@ -55,7 +55,8 @@ pub(super) fn series(pauses: &HashMap<Selection, Paused>) -> PauseSeries {
     for (of, paused) in pauses {
         let tenant = of.tenant.as_ref().map(ToString::to_string);
         let (count, expires_at) = series.entry(tenant.unwrap_or_default()).or_default();
-        (*count, *expires_at) = (*count + 1, earlier(*expires_at, paused.expires_at));
+        *count += 1;
+        *expires_at = earlier(*expires_at, paused.expires_at);
     }
     series
 }

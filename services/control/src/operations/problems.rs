@@ -75,7 +75,8 @@ fn pause(order: &Order, paused: Paused) -> Option<Problem> {
     if paused.jobs == 0 && (mail.campaign.is_some() || order.hold.is_some()) {
         return None;
     }
-    let (tenant, (subject, words)) = (mail.tenant.as_ref()?, describe(mail));
+    let tenant = mail.tenant.as_ref()?;
+    let (subject, words) = describe(mail);
     let verb = order.hold.as_ref().map_or("has paused", |_| "holds a backlog of");
     let summary = sentence(&format!("The guard {verb} {words}: {}", order.reason));
     let expiry =
@@ -128,7 +129,8 @@ fn unreachable(
         Limit::CircuitBreaker if !row.detail.is_empty() => row.detail.as_str(),
         _ => return Vec::new(),
     };
-    let (kind, name) = (&kinds::PROVIDER_UNREACHABLE, &row.name);
+    let kind = &kinds::PROVIDER_UNREACHABLE;
+    let name = &row.name;
     if is_well_known(provider) {
         let summary = sentence(&format!("The provider {name} cannot be reached: {cause}"));
         return vec![kind.about(name, summary)];
@@ -151,7 +153,8 @@ fn bounces(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
     let mut tenants: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     for row in &snapshot.reports.traffic {
         let (bounced, ended) = tenants.entry(&row.tenant).or_default();
-        (*bounced, *ended) = (*bounced + row.bounced, *ended + row.bounced + row.sent);
+        *bounced += row.bounced;
+        *ended += row.bounced + row.sent;
     }
     tenants.retain(|_, (bounced, ended)| *bounced >= MANY_BOUNCES && *bounced * 4 >= *ended);
     tenants.into_iter().filter_map(|(tenant, (bounced, ended))| {
@@ -162,9 +165,13 @@ fn bounces(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
 
 /// The mail that is stuck, and the mail that will expire while it waits.
 fn late(snapshot: &Snapshot, suspensions: &[Arc<Order>]) -> Vec<Problem> {
-    let (providers, suspensions) = (snapshot.provider_names(), Suspensions::new(suspensions));
-    let (mut stuck, mut expiring, now) = (Late::default(), Late::default(), snapshot.as_of);
-    let (mut deferred, mut expiring_deferred) = (Late::default(), Late::default());
+    let providers = snapshot.provider_names();
+    let suspensions = Suspensions::new(suspensions);
+    let mut stuck = Late::default();
+    let mut expiring = Late::default();
+    let now = snapshot.as_of;
+    let mut deferred = Late::default();
+    let mut expiring_deferred = Late::default();
     for waiting in snapshot.count.waiting.iter().filter(|it| it.state != State::Scheduled) {
         let provider = providers.get(&*waiting.mail.domain).copied().unwrap_or_default();
         let is_old = now.duration_since(waiting.oldest) > now.duration_until(waiting.expires_at);
@@ -231,7 +238,8 @@ struct Late<'a>(BTreeMap<&'a str, (u64, Timestamp)>);
 impl<'a> Late<'a> {
     fn add(&mut self, waiting: &'a Waiting, at: Timestamp) {
         let (jobs, earliest) = self.0.entry(&waiting.mail.tenant).or_insert((0, at));
-        (*jobs, *earliest) = (*jobs + waiting.jobs, at.min(*earliest));
+        *jobs += waiting.jobs;
+        *earliest = at.min(*earliest);
     }
 
     fn problems(self, kind: &Kind, summary: fn(String, String) -> String) -> Vec<Problem> {

@@ -47,7 +47,8 @@ impl OperationsService {
         selection: &Selection,
         providers: &Providers,
     ) -> Result<u64, Status> {
-        let (suspensions, now) = (self.orders.suspensions(), self.orders.clock.now());
+        let suspensions = self.orders.suspensions();
+        let now = self.orders.clock.now();
         let is_selected = |job: &Bytes| {
             api::decode_job(job.clone())
                 .is_ok_and(|job| is_retried(&job, selection, providers, &suspensions, now))
@@ -62,7 +63,8 @@ impl OperationsService {
         caller: &Caller,
         jobs: &[JobStatus],
     ) -> Result<u64, Status> {
-        let (now, began) = (self.orders.clock.now(), Instant::now());
+        let now = self.orders.clock.now();
+        let began = Instant::now();
         let deferred: Vec<(JobId, Event)> = jobs.iter().filter_map(deferral).collect();
         let rested_since = now.checked_sub(JOB_INTERVAL).unwrap_or(now);
         let mut due = 0;

@@ -326,7 +326,8 @@ fn merge(providers: &mut HashMap<String, ProviderTraffic>, report: ProviderTraff
         return;
     };
     if report.waiting > known.waiting {
-        (known.limit, known.detail) = (report.limit, report.detail);
+        known.limit = report.limit;
+        known.detail = report.detail;
         known.warm_up_per_day = report.warm_up_per_day;
         known.warm_up_bulk_per_day = report.warm_up_bulk_per_day;
     }

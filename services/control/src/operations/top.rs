@@ -127,7 +127,8 @@ impl TopQuery {
             (&*row.tenant, &*row.domain, provider, Sum::of_traffic(row))
         });
         let waiting = snapshot.count.waiting.iter().map(|waiting| {
-            let (mail, provider) = (&waiting.mail, provider_of(&waiting.mail.domain));
+            let mail = &waiting.mail;
+            let provider = provider_of(&waiting.mail.domain);
             let sum = Sum::of_waiting(waiting, suspensions.of(waiting, provider));
             let failure = failures.get(&*mail.domain).copied();
             (&*mail.tenant, &*mail.domain, provider, Sum { failure, ..sum })

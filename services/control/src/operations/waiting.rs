@@ -121,14 +121,16 @@ impl Count {
     pub(super) fn of(census: &Census<Group>, suspensions: &[Arc<Order>], now: Timestamp) -> Self {
         let suspensions = Suspensions::new(suspensions);
         let mut sums: HashMap<(&Mail, State), (f64, Timestamp, Timestamp)> = HashMap::new();
-        let (mut runnable, mut is_estimated) = (0.0, census.is_estimated());
+        let mut runnable = 0.0;
+        let mut is_estimated = census.is_estimated();
         for (group, place, weight) in census.groups() {
-            let (jobs, (state, since)) =
-                (f64::from(group.jobs) * weight, group.state(&suspensions, now));
+            let jobs = f64::from(group.jobs) * weight;
+            let (state, since) = group.state(&suspensions, now);
             let new = (0.0, since, group.expires_at);
             let (sum, oldest, expires_at) = sums.entry((&group.mail, state)).or_insert(new);
             *expires_at = group.expires_at.min(*expires_at);
-            (*sum, *oldest) = (*sum + jobs, since.min(*oldest));
+            *sum += jobs;
+            *oldest = since.min(*oldest);
             match place {
                 Place::SharedLane => runnable += jobs,
                 // Some jobs of the message may have ended.
@@ -176,7 +178,8 @@ pub(super) struct Suspensions<'a> {
 
 impl<'a> Suspensions<'a> {
     pub(super) fn new(orders: &'a [Arc<Order>]) -> Self {
-        let (mut by_parts, mut holds) = (HashMap::new(), HashMap::<_, Vec<_>>::new());
+        let mut by_parts = HashMap::new();
+        let mut holds = HashMap::<_, Vec<_>>::new();
         for order in orders {
             let of = &order.selection;
             let parts = [

@@ -57,7 +57,8 @@ impl Login for LoginService {
         &self,
         request: Request<UseLoginLinkRequest>,
     ) -> Result<Response<LoginSession>, Status> {
-        let (token, now) = (request.into_inner().token, self.staff.clock.now());
+        let token = request.into_inner().token;
+        let now = self.staff.clock.now();
         let refused = || {
             let problem =
                 "this link was used already, or is older than 15 minutes; ask for a new one";
@@ -117,7 +118,8 @@ impl LoginService {
                 return Err(status(Code::Unauthenticated, "LOGIN_REFUSED", problem));
             }
             session.add_to(&mut person.sessions, now);
-            (person.unused_mails, person.last_login_at) = (0, Some(api::timestamp_to_wire(now)));
+            person.unused_mails = 0;
+            person.last_login_at = Some(api::timestamp_to_wire(now));
             Ok(())
         };
         self.staff.change(id, begin).await?;

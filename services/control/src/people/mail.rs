@@ -169,7 +169,8 @@ mod tests {
 
     #[test]
     fn each_tenant_has_its_share_of_mails_to_new_people() {
-        let (mut mails, now) = (FirstMails::default(), Timestamp::from_second(10_000).unwrap());
+        let mut mails = FirstMails::default();
+        let now = Timestamp::from_second(10_000).unwrap();
         let mut admitted = |tenant: &str, now: Timestamp| {
             (0..100).filter(|_| mails.admit(tenant.parse().unwrap(), now)).count()
         };

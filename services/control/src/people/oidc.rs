@@ -215,7 +215,8 @@ async fn fetch(request: RequestBuilder) -> anyhow::Result<Value> {
     let answer = request.header(ACCEPT, "application/json").send().await?;
     let code = answer.status();
     let json = serde_json::from_slice::<Value>(&answer.bytes().await?).unwrap_or_default();
-    let (error, why) = (&json["error"], &json["error_description"]);
+    let error = &json["error"];
+    let why = &json["error_description"];
     ensure!(code.is_success(), "the provider answers {code}, with the error {error}: {why}");
     ensure!(json.is_object(), "the provider's answer is no JSON object");
     Ok(json)

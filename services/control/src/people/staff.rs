@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn a_link_lasts_15_minutes_and_tokens_do_not_pile_up() {
-        let (now, mut links) = (Timestamp::UNIX_EPOCH, Vec::new());
+        let now = Timestamp::UNIX_EPOCH;
+        let mut links = Vec::new();
         let first = Token::link("id", now);
         first.add_to(&mut links, now);
         let after = |seconds| now + Duration::from_secs(seconds);

@@ -49,9 +49,11 @@ impl Users for UsersService {
     }
 
     async fn set_user(&self, request: Request<SetUserRequest>) -> Result<Response<User>, Status> {
-        let (caller, key) = (Caller::of(&request), self.calling_key(&request)?);
+        let caller = Caller::of(&request);
+        let key = self.calling_key(&request)?;
         let request = request.into_inner();
-        let (address, role) = (read_address(&request.user)?, request.role());
+        let address = read_address(&request.user)?;
+        let role = request.role();
         let tenant = tenant_of(&caller, &request.tenant, role)?;
         self.tenants.check_exists(&tenant)?;
         check_may_manage(key.as_deref(), role)?;
@@ -85,9 +87,11 @@ impl Users for UsersService {
         &self,
         request: Request<RemoveUserRequest>,
     ) -> Result<Response<RemoveUserResponse>, Status> {
-        let (caller, key) = (Caller::of(&request), self.calling_key(&request)?);
+        let caller = Caller::of(&request);
+        let key = self.calling_key(&request)?;
         let request = request.into_inner();
-        let (address, tenant) = (read_address(&request.user)?, caller.tenant(&request.tenant)?);
+        let address = read_address(&request.user)?;
+        let tenant = caller.tenant(&request.tenant)?;
         let id = person_id(&address);
         // The administrator can also remove a person whom this build cannot read.
         if let (None, Some(record)) = (&tenant, self.staff.people.records.get(&id)) {
@@ -111,7 +115,8 @@ impl Users for UsersService {
     ) -> Result<Response<LoginLink>, Status> {
         Caller::of(&request).check_admin()?;
         let address = read_address(&request.get_ref().user)?;
-        let (id, now) = (person_id(&address), self.staff.clock.now());
+        let id = person_id(&address);
+        let now = self.staff.clock.now();
         let link = Token::link(&id, now);
         let add = |person: &mut PersonRecord| {
             if person.roles.is_empty() {

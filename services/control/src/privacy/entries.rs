@@ -44,7 +44,8 @@ impl Audit for AuditService {
         let page_size = usize::from(search.limit);
         search.limit += 1;
         let found = database.audit(&search).await.map_err(log::status)?;
-        let (found, removed_until) = (found.records, found.removed_until);
+        let removed_until = found.removed_until;
+        let found = found.records;
         let last = found.get(page_size).map(|_| &found[page_size - 1]);
         let page = found.iter().take(page_size);
         Ok(Response::new(ListAuditEntriesResponse {

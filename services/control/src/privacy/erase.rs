@@ -226,7 +226,8 @@ mod tests {
 
     #[tokio::test]
     async fn erasures_during_a_scan_share_the_next_that_succeeds() {
-        let (scans, begun) = (SharedScans::default(), AtomicU64::new(0));
+        let scans = SharedScans::default();
+        let begun = AtomicU64::new(0);
         let scan = async || {
             let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
             tokio::task::yield_now().await;

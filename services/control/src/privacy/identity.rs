@@ -25,7 +25,8 @@ pub(crate) struct IdentityService {
 #[tonic::async_trait]
 impl Identity for IdentityService {
     async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<Caller>, Status> {
-        let (key, session) = (key_of(&request)?, &request.get_ref().session);
+        let key = key_of(&request)?;
+        let session = &request.get_ref().session;
         let now = self.tenants.clock.now();
         if !session.is_empty() && self.logouts.has_ended(key, &Session::parse(session, now)?) {
             let problem = "session: it has ended; log in again";

@@ -43,7 +43,8 @@ pub(super) fn stores(at: Timestamp, log: Log, timelines: Timelines, kept: (Reten
         Log::Unreachable => line(store, ErasureState::Pending, None,
             "The database did not answer. The events service erases the address when it is back."),
     };
-    let (queue, timeline) = (kept.0, kept.0.mail + kept.1);
+    let queue = kept.0;
+    let timeline = kept.0.mail + kept.1;
     vec![
         database("log", "Counts stay, without the address."),
         database("content", "Messages to this address are deleted, also if they had other recipients."),

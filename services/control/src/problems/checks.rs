@@ -62,7 +62,8 @@ impl Checks {
         check: fn(Arc<Self>) -> Finding,
         tasks: &Tasks,
     ) {
-        let (checks, reporter) = (Arc::clone(self), self.problems.local_reporter());
+        let checks = Arc::clone(self);
+        let reporter = self.problems.local_reporter();
         tasks.keep(name, async move {
             loop {
                 reporter.set_if_known(check(Arc::clone(&checks)).await);
@@ -123,7 +124,8 @@ impl Checks {
                 && let Some(quota) = stored.quotas.messages_per_day
                 && let Some(tenant) = key.split_once('.').and_then(|(_, name)| name.parse().ok())
             {
-                let (alias, today) = (directory.alias(&tenant), day_number(clock.now()));
+                let alias = directory.alias(&tenant);
+                let today = day_number(clock.now());
                 let spent = self.history.spent(&alias, today).await.ok()?;
                 problems.extend(stored::of_quota(&tenant, spent, quota));
             }
@@ -155,9 +157,11 @@ fn lag(coverage: &Coverage, now: Timestamp) -> Option<Problem> {
 }
 
 fn gap(coverage: &Coverage) -> Option<Problem> {
-    let (first, last) = (coverage.gaps.first()?, coverage.gaps.last()?);
+    let first = coverage.gaps.first()?;
+    let last = coverage.gaps.last()?;
     let gaps = count(coverage.gaps.len() as u64, "gap");
-    let (since, until) = (time(first.since), time(last.until));
+    let since = time(first.since);
+    let until = time(last.until);
     let summary = format!("The message log has {gaps} between {since} and {until}.");
     Some(kinds::LOG_GAP.about("", summary).since(first.since))
 }
@@ -170,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_log_is_a_problem_if_it_is_behind_or_has_a_gap() {
-        let (since, until) = (Timestamp::UNIX_EPOCH, Timestamp::UNIX_EPOCH + MAX_LOG_LAG);
+        let since = Timestamp::UNIX_EPOCH;
+        let until = Timestamp::UNIX_EPOCH + MAX_LOG_LAG;
         let mut coverage = Coverage { written_until: Some(since), ..Coverage::default() };
         assert_eq!((lag(&coverage, until), gap(&coverage)), (None, None));
         assert_eq!(lag(&coverage, until + MAX_LOG_LAG).unwrap().kind, "log_lags");

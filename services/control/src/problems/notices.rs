@@ -82,7 +82,8 @@ pub(crate) async fn start(
     if let Some(url) = settings.heartbeat_url.clone() {
         tasks.keep("call the heartbeat", heartbeat::run(url, problems.clone()));
     }
-    let (outages, slack_url) = (Outages::default(), settings.slack_url.clone());
+    let outages = Outages::default();
+    let slack_url = settings.slack_url.clone();
     let following = outages.clone().follow(problems.clone(), slack_url, Arc::clone(clock));
     tasks.keep("tell of outages", following);
     let contacts = Contacts {
@@ -159,7 +160,8 @@ impl Notifier {
         problems: Vec<Problem>,
         list: &ProblemList,
     ) -> anyhow::Result<()> {
-        let (key, now) = (format!("{channel}.{tenant}"), self.clock.now().as_second());
+        let key = format!("{channel}.{tenant}");
+        let now = self.clock.now().as_second();
         let (mut revision, stored) = match self.ledgers.get(&key) {
             Some(record) => (Some(record.revision), record.value.map_err(anyhow::Error::msg)?),
             None => (None, Arc::default()),

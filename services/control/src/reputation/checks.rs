@@ -51,7 +51,8 @@ pub(super) fn of_results(counts: &Counts) -> [ReputationCheck; 3] {
 }
 
 fn tls(counts: &Counts) -> ReputationCheck {
-    let (delivered, encrypted) = (counts.delivered, counts.delivered - counts.without_tls);
+    let delivered = counts.delivered;
+    let encrypted = counts.delivered - counts.without_tls;
     let found = format!("{encrypted} of {delivered} deliveries used TLS");
     match counts.without_required_tls {
         0 if delivered == 0 => unknown("tls", NOTHING_DELIVERED, ""),
@@ -199,16 +200,19 @@ mod tests {
 
     #[test]
     fn a_domain_that_was_never_checked_is_unknown() {
-        let (tenant, name) = ("acme".parse().unwrap(), "shop.example".parse().unwrap());
+        let tenant = "acme".parse().unwrap();
+        let name = "shop.example".parse().unwrap();
         let domain = SendingDomain::new(tenant, name, Timestamp::UNIX_EPOCH);
         assert_eq!(of_records(&domain).map(|check| check.result()), [Unknown; 3]);
     }
 
     #[test]
     fn a_fault_fails_its_own_check_whatever_its_words() {
-        let (tenant, name) = ("acme".parse().unwrap(), "shop.example".parse().unwrap());
+        let tenant = "acme".parse().unwrap();
+        let name = "shop.example".parse().unwrap();
         let mut domain = SendingDomain::new(tenant, name, Timestamp::UNIX_EPOCH);
-        (domain.key_is_published, domain.return_path_is_published) = (true, true);
+        domain.key_is_published = true;
+        domain.return_path_is_published = true;
         for (part, expected) in [
             (DnsPart::ReturnPath, [Failed, Passed, Passed]),
             (DnsPart::Dkim, [Passed, Failed, Passed]),

@@ -31,7 +31,8 @@ impl DmarcReports for DmarcService {
     ) -> Result<Response<DmarcSummary>, Status> {
         let caller = Caller::of(&request);
         let GetDmarcSummaryRequest { tenant, name, days } = request.into_inner();
-        let (tenant, name) = (caller.tenant(&tenant)?, domain_name(&name)?);
+        let tenant = caller.tenant(&tenant)?;
+        let name = domain_name(&name)?;
         if days > KEPT_DAYS {
             return Err(invalid(
                 "days",

@@ -16,7 +16,8 @@ const DMARC_REPORTS: &str = "dmarc reports";
 impl ReputationService {
     /// Adds the verdict of the DMARC reports to each domain of `tenants`.
     pub(super) async fn add_dmarc_reports(&self, tenants: &mut [TenantReputation]) {
-        let (deadline, mut adding) = (Instant::now() + CHECK_TIMEOUT, Vec::new());
+        let deadline = Instant::now() + CHECK_TIMEOUT;
+        let mut adding = Vec::new();
         for TenantReputation { name, domains, .. } in tenants {
             for domain in domains {
                 adding.push(self.add_verdict(name, domain, deadline));
@@ -34,11 +35,12 @@ impl ReputationService {
     }
 
     async fn verdict(&self, tenant: &str, name: &str) -> Option<ReputationCheck> {
-        let (tenant, name) = (tenant.parse().ok()?, name.parse().ok()?);
+        let tenant = tenant.parse().ok()?;
+        let name = name.parse().ok()?;
         let found = self.domains.find(Some(&tenant), &name).ok()?;
         let summary = self.dmarc.summary(&found.domain, 0).await.ok()?;
-        let (fact, remedy) =
-            (summary.advice.first()?, format!("See: postrider domain reports {name}"));
+        let fact = summary.advice.first()?;
+        let remedy = format!("See: postrider domain reports {name}");
         Some(match summary.readiness() {
             RejectReadiness::Safe | RejectReadiness::CheckOthers => {
                 passed(DMARC_REPORTS, summary.advice.join(" "))

@@ -26,7 +26,8 @@ impl ReputationService {
             sources.push((DEFAULT_NAME, None));
         }
         sources.sort_by_key(|(name, _)| *name);
-        let (deadline, mut checking) = (Instant::now() + CHECK_TIMEOUT, Vec::new());
+        let deadline = Instant::now() + CHECK_TIMEOUT;
+        let mut checking = Vec::new();
         for (name, way) in sources {
             checking.push(self.source(name, way, position.of_source(name, now), deadline));
         }

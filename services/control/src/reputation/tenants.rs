@@ -24,7 +24,8 @@ impl ReputationService {
         now: Timestamp,
     ) -> Result<(Vec<TenantReputation>, String), Status> {
         let page = Page::check(&tenant_prefix(), request.page_size, &request.page_token)?;
-        let (policies, paused) = (self.guard.policies(), self.snapshots.paused(&self.orders).await);
+        let policies = self.guard.policies();
+        let paused = self.snapshots.paused(&self.orders).await;
         let names = self.tenants.list(only).into_iter();
         let names = names.filter_map(|tenant| tenant.name.parse::<Tenant>().ok());
         let entries = names.map(|name| (tenant_key(&name), name));
@@ -43,11 +44,13 @@ impl ReputationService {
         lists: &BlocklistStatus,
         now: Timestamp,
     ) -> TenantReputation {
-        let (record, nothing) = (self.guard.of(name), TenantResults::default());
+        let record = self.guard.of(name);
+        let nothing = TenantResults::default();
         let results = record.as_deref().and_then(GuardRecord::results).unwrap_or(&nothing);
         let domains = self.domains.list(Some(name)).into_iter();
         let domains: Vec<SendingDomain> = domains.map(|found| found.domain).collect();
-        let (total, by_domain) = (results.total().total(now), by_domain(&domains, results, now));
+        let total = results.total().total(now);
+        let by_domain = by_domain(&domains, results, now);
         let domains = domains.iter().map(|domain| {
             let counts = by_domain.get(&domain.name).copied().unwrap_or_default();
             self.domain(domain, &counts, lists)

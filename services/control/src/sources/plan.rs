@@ -100,7 +100,8 @@ fn conflict(plan: &SourcePlan) -> Option<String> {
         }
     }
     for (index, rule) in plan.rules.iter().enumerate() {
-        let (number, pool) = (index + 1, &rule.pool);
+        let number = index + 1;
+        let pool = &rule.pool;
         if !plan.pools.contains_key(pool) && !plan.has_source(pool.as_str()) {
             return Some(format!(
                 "rule {number} needs a pool or source named {pool}; add that first, or remove the rule"

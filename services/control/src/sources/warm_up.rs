@@ -166,7 +166,8 @@ fn plan_of(request: &SetWarmUpRequest, kept: Option<&WarmUp>) -> Result<(Schedul
 
 fn show(source: &str, warm_up: &WarmUp) -> v1::WarmUp {
     let show = |(provider, progress): (&String, &Progress)| {
-        let (results, step) = (progress.results, progress.last_step);
+        let results = progress.results;
+        let step = progress.last_step;
         v1::WarmUpProgress {
             provider: provider.clone(),
             stage: progress.stage,

@@ -111,7 +111,8 @@ impl Import {
 
     /// Reads addresses until the part is full or [`COLLECT_TIMEOUT`] has passed.
     async fn read(&mut self) -> Result<Part, Status> {
-        let (mut part, now) = (Part::default(), self.writer.now());
+        let mut part = Part::default();
+        let now = self.writer.now();
         let mut next = self.messages.message().await?;
         let until = Instant::now() + COLLECT_TIMEOUT;
         while let Some(message) = next {
@@ -181,7 +182,8 @@ impl Import {
     }
 
     async fn store(&mut self, part: Part) -> Result<ImportSuppressionsResponse, Status> {
-        let (writer, permit) = (Arc::clone(&self.writer), part.permit);
+        let writer = Arc::clone(&self.writer);
+        let permit = part.permit;
         let new = if self.is_dry_run { Vec::new() } else { part.new };
         // Store in a separate task. This call is polled only while its client reads, and other
         // calls may depend on this write.

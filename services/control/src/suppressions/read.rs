@@ -46,7 +46,9 @@ impl Writer {
         let ids = self.known.newest(only, start, PAGE_SHARDS + 1);
         let reading: Vec<_> = ids.iter().take(PAGE_SHARDS).map(|id| self.read(id)).collect();
         let mut shards = stream::iter(reading).buffered(CONCURRENCY);
-        let (now, mut page, mut read) = (self.now(), Vec::new(), 0);
+        let now = self.now();
+        let mut page = Vec::new();
+        let mut read = 0;
         while page.len() < PAGE_SIZE
             && let Some(stored) = shards.next().await
         {

@@ -44,7 +44,8 @@ fn usage(entries: usize, memory: ByteSize) -> f64 {
 
 fn large_list(entries: usize, memory: ByteSize) -> Option<Problem> {
     (usage(entries, memory) >= NEARLY_FULL).then(|| {
-        let (used, limit) = ((entries as u64 * ENTRY_BYTES) >> 20, memory.0 >> 20);
+        let used = (entries as u64 * ENTRY_BYTES) >> 20;
+        let limit = memory.0 >> 20;
         let summary = format!(
             "The suppression list has {entries} entries, which take {used} MiB in each process. Ingest has {limit} MiB."
         );

@@ -51,8 +51,8 @@ async fn name_all(writer: &Writer, logged: &Logged, id: &ShardId) -> Result<(), 
 
 /// The recipient of the job whose event caused the suppression.
 async fn look_up(logged: &Logged, known: &Suppression) -> Option<Address> {
-    let (tenant, job): (_, JobId) =
-        (known.tenant.as_ref()?, known.event_id.split_once(':')?.0.parse().ok()?);
+    let tenant = known.tenant.as_ref()?;
+    let job: JobId = known.event_id.split_once(':')?.0.parse().ok()?;
     let timeline = logged.history.job(tenant, job).await.ok().flatten();
     let mut events = timeline.iter().flat_map(|timeline| &timeline.events);
     if let Some(address) = events.find_map(|event| Some(api::decode_event(event).ok()?.recipient)) {

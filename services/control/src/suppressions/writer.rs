@@ -103,7 +103,8 @@ impl Writer {
         tenant: Option<&Tenant>,
         mut changes: &[Change],
     ) -> Result<Vec<Suppression>, WriteError> {
-        let (mut added, mut elsewhere) = (Vec::new(), BTreeMap::<ShardId, Vec<&Change>>::new());
+        let mut added = Vec::new();
+        let mut elsewhere = BTreeMap::<ShardId, Vec<&Change>>::new();
         while !changes.is_empty() {
             let (places, appended) = self.append(tenant, changes).await?;
             let (placed, rest) = changes.split_at(places.len());
@@ -204,7 +205,9 @@ impl Writer {
         let _turn = self.turn(&ShardId { tenant: tenant.cloned(), number: u32::MAX }).await;
         for _ in 0..MAX_TRIES {
             let (id, stored) = self.read_open(tenant).await?;
-            let (mut draft, mut places, now) = (Draft::new(id, stored), Vec::new(), self.now());
+            let mut draft = Draft::new(id, stored);
+            let mut places = Vec::new();
+            let now = self.now();
             for change in changes {
                 let place = self.place(tenant, change).filter(|place| *place != draft.id);
                 if place.is_none() {

@@ -38,7 +38,8 @@ pub(crate) fn check_own(
         let record = directory.get(&domain_key(tenant, &name)).and_then(|record| record.value.ok());
         record.is_some_and(|record| record.domain().is_some_and(|domain| domain.is_proven()))
     };
-    let (known, mut violations) = (of(tenant, directory), Violations::default());
+    let known = of(tenant, directory);
+    let mut violations = Violations::default();
     for (index, text) in contacts.iter().enumerate() {
         if let Ok(address) = Address::accept(text)
             && !known.contains(&address)

@@ -69,7 +69,8 @@ impl Remover {
     /// Keys from before a removal cannot create keys. So the removal is recorded in advance, with a time by which every
     /// ingest knows of it. The keys that were created until then are revoked in a second round.
     async fn revoke_keys(&self, name: &Tenant) -> Result<(), Status> {
-        let (directory, prefix) = (&self.tenants.directory, api_key_prefix(Some(name)));
+        let directory = &self.tenants.directory;
+        let prefix = api_key_prefix(Some(name));
         loop {
             self.record_removal(name, REVOCATION_DELAY).await?;
             self.remove_all(name, directory.list(&prefix)).await?;
@@ -83,7 +84,8 @@ impl Remover {
     /// Records a removal at the time `ahead` from now.
     async fn record_removal(&self, name: &Tenant, ahead: Duration) -> Result<Removal, Status> {
         let removal = Removal { tenant: name.clone(), at: self.tenants.clock.now() + ahead };
-        let (directory, key) = (&self.tenants.directory, removal_key(name));
+        let directory = &self.tenants.directory;
+        let key = removal_key(name);
         let stored = directory.set(&key, &DirectoryRecord::Removal(removal.clone())).await;
         stored.map_err(|error| not_changed(name, &error))?;
         Ok(removal)
@@ -91,7 +93,8 @@ impl Remover {
 
     /// Removes the keys that the administrator has created meanwhile, the domains, and the tenant's own record.
     async fn remove_records(&self, name: &Tenant) -> Result<(), Status> {
-        let (directory, own) = (&self.tenants.directory, tenant_key(name));
+        let directory = &self.tenants.directory;
+        let own = tenant_key(name);
         let mut records = directory.list(&api_key_prefix(Some(name)));
         records.extend(directory.list(&domain_prefix(Some(name))));
         records.extend(directory.get(&own).map(|record| (own, record)));

@@ -203,8 +203,10 @@ impl Endpoints {
         for (key, record) in self.directory.list(&api::webhook_prefix(Some(tenant))) {
             self.erase(&key, record.revision, record.value.as_deref().ok()).await?;
         }
-        let (tenant, webhook) = (tenant.clone(), api::inbox_id(tenant));
-        let (outboxes, inbox) = (self.queue.outboxes(), Outbox { tenant, webhook });
+        let webhook = api::inbox_id(tenant);
+        let tenant = tenant.clone();
+        let outboxes = self.queue.outboxes();
+        let inbox = Outbox { tenant, webhook };
         outboxes.clear(&inbox).await.map_err(unavailable)
     }
 

@@ -71,7 +71,8 @@ impl LimitTable {
     /// Parses the limits. Adds errors to `faults`.
     pub(super) fn of_config(faults: &mut Faults, raw: &RawConfig) -> Self {
         // An unchanged value is left to the defaults, which have the same one and say where it comes from.
-        let (all, default) = (raw.limits.clone(), RawLimits::default());
+        let all = raw.limits.clone();
+        let default = RawLimits::default();
         let all = RawProviderLimits {
             rate: Some(all.rate),
             learning: Some(all.learning),
@@ -145,8 +146,10 @@ mod tests {
         };
         let table = Config::try_from(raw).unwrap().limits;
         let limits = ["icloud", "google", "yahoo", "mx.example.net"].map(|name| {
-            let (provider, origin) = (Provider::new(name), throttle::Origin::Configured);
-            let (own, all) = ([(table.of(&provider), origin)], [(table.all(), origin)]);
+            let provider = Provider::new(name);
+            let origin = throttle::Origin::Configured;
+            let own = [(table.of(&provider), origin)];
+            let all = [(table.all(), origin)];
             let limits = throttle::Defaults::builtin().unwrap().resolve(&provider, &own, &all);
             (limits.rate.is_some(), limits.connections.0)
         });

@@ -31,7 +31,8 @@ pub(super) fn timeouts(faults: &mut Faults, raw: &RawConfig) -> Option<Timeouts>
     let end_of_data = read("end_of_data_timeout", &raw.end_of_data_timeout);
     // Zero is allowed: idle connections then close at once.
     let idle = faults.check("idle_timeout", parse_duration(&raw.idle_timeout));
-    let (minutes, hours) = (|count: u64| seconds(count * 60), |count: u64| seconds(count * 3600));
+    let minutes = |count: u64| seconds(count * 60);
+    let hours = |count: u64| seconds(count * 3600);
     let connect = faults.within(
         "connect_timeout",
         connect,

@@ -88,7 +88,8 @@ mod tests {
             provider: model::Provider::new(provider),
             source: source.parse().unwrap(),
         };
-        let (waits, google) = (Waits::default(), path("google", "mta-1"));
+        let waits = Waits::default();
+        let google = path("google", "mta-1");
         let longest = || waits.longest(&google).map(|wait| wait.host);
         let _other_provider = waits.begin(&path("gmx", "mta-1"), "mx0", Awaited::Greeting);
         let _other_source = waits.begin(&path("google", "mta-2"), "mx0", Awaited::Greeting);

@@ -50,7 +50,8 @@ struct ProviderRow {
 
 impl Survey {
     pub(super) fn add_site(&mut self, site: &Site, limit: (Limit, String)) {
-        let (provider, mut waiting) = (site.provider(), 0);
+        let provider = site.provider();
+        let mut waiting = 0;
         site.inspect(|active| {
             let domain = active.job.destination();
             waiting += 1;
@@ -63,7 +64,8 @@ impl Survey {
         row.waiting += waiting;
         row.connections += connections;
         if waiting > row.max_site_waiting {
-            (row.max_site_waiting, row.limit) = (waiting, limit);
+            row.max_site_waiting = waiting;
+            row.limit = limit;
             let per_day = |class| site.warm_up_per_day(class).unwrap_or_default();
             row.warm_up_per_day = [Class::Transactional, Class::Bulk].map(per_day);
         } else if row.limit.0 == Limit::Unspecified && limit.0 == Limit::SilentServer {
@@ -75,7 +77,8 @@ impl Survey {
     /// Adds a sending domain whose mail waits for its own limit.
     pub(super) fn add_limited_domain(&mut self, scope: Scope, (_, value): (Limit, String)) {
         if let Scope::Domain { provider, tenant, domain } = scope {
-            let (tenant, detail) = (tenant.to_string(), format!("{domain}, {value}"));
+            let tenant = tenant.to_string();
+            let detail = format!("{domain}, {value}");
             let row = self.providers.entry(provider).or_default();
             row.limited_domains.push(LimitedDomain { tenant, detail });
         }
@@ -86,7 +89,8 @@ impl Survey {
         let Wait { class, was_attempted, since } = wait;
         let row = self.rows.entry(mail.clone()).or_default();
         let (jobs, oldest) = row.held.entry((class, was_attempted)).or_insert((0, since));
-        (*jobs, *oldest) = (*jobs + 1, since.min(*oldest));
+        *jobs += 1;
+        *oldest = since.min(*oldest);
     }
 
     pub(super) fn add_counts(&mut self, (tenant, domain, provider): Key, counts: Counts) {

@@ -122,7 +122,8 @@ impl BySelection {
     fn new(orders: Vec<Arc<Order>>) -> Self {
         let parts = |selection: &Selection| {
             let Selection { tenant, campaign, domain, provider, class } = selection;
-            let (campaign, domain) = (campaign.is_some(), domain.is_some());
+            let campaign = campaign.is_some();
+            let domain = domain.is_some();
             [tenant.is_some(), campaign, domain, provider.is_some(), class.is_some()]
         };
         let kinds = orders.iter().map(|order| &order.selection);
@@ -178,8 +179,10 @@ mod tests {
 
     #[test]
     fn a_job_needs_one_lookup_per_kind_of_selection() {
-        let (job, google) = (job(), Provider::new("google"));
-        let (now, later) = (job.accepted_at, job.expires_at);
+        let job = job();
+        let google = Provider::new("google");
+        let now = job.accepted_at;
+        let later = job.expires_at;
         let of_google = Selection { provider: Some(google.clone()), ..Selection::default() };
         let campaigns = (0..TENANTS * ORDERS_PER_TENANT).map(|number| {
             let selection = campaign(number % TENANTS, number / TENANTS);
@@ -205,7 +208,8 @@ mod tests {
 
     #[test]
     fn a_hold_takes_only_untried_jobs_of_its_backlog() {
-        let (job, anywhere) = (job(), Provider::new("anywhere"));
+        let job = job();
+        let anywhere = Provider::new("anywhere");
         let all = Selection { tenant: Some(job.tenant.clone()), ..Selection::default() };
         let hold = Order {
             hold: Some(model::Hold {

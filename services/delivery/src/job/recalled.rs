@@ -98,10 +98,12 @@ impl Recalls {
     /// Counts a recalled job that was just pulled.
     pub(crate) fn arrived(&self, recall: &Recall) -> Recalled {
         let demand = self.demand(&recall.stream, recall.waitlist.cause);
-        let (tenant, mut state) = (recall.waitlist.tenant, demand.state.lock());
+        let tenant = recall.waitlist.tenant;
+        let mut state = demand.state.lock();
         state.here += 1;
         let counts = state.tenants.entry(tenant).or_default();
-        (counts.here, counts.coming) = (counts.here + 1, counts.coming - 1);
+        counts.here += 1;
+        counts.coming -= 1;
         drop(state);
         Recalled { demand, tenant, is_released: AtomicBool::new(false) }
     }
@@ -138,7 +140,8 @@ impl Demand {
         &self,
         tenants: impl ExactSizeIterator<Item = Tag>,
     ) -> Option<(usize, usize)> {
-        let (mut state, count) = (self.state.lock(), tenants.len());
+        let mut state = self.state.lock();
+        let count = tenants.len();
         let held: usize = state.tenants.values().map(|counts| counts.held()).sum();
         let own = |tenant: &Tag| state.tenants.get(tenant).map_or(0, |counts| counts.held());
         let (position, tenant) = tenants.enumerate().min_by_key(|(_, tenant)| own(tenant))?;

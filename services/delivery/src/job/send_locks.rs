@@ -178,9 +178,10 @@ mod tests {
     #[tokio::test]
     async fn a_redis_that_has_not_failed_gets_its_full_time_to_answer() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (url, settings) =
-            (format!("redis://{}", silent.local_addr().unwrap()), redis_state::Settings::default());
-        let (deadline, began) = (settings.deadline, Instant::now());
+        let url = format!("redis://{}", silent.local_addr().unwrap());
+        let settings = redis_state::Settings::default();
+        let deadline = settings.deadline;
+        let began = Instant::now();
         let locks =
             SendLocks::new(History::connect(&url, settings).unwrap(), Duration::from_secs(30));
         assert_eq!(locks.try_lock(&crate::judge::tests::job(), Retry::Never).await, None);

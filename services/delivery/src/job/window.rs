@@ -308,7 +308,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn old_jobs_move_to_the_slow_window() {
-        let (window, slow) = (bounded(3, 1 << 30), bounded(2, 1 << 30));
+        let window = bounded(3, 1 << 30);
+        let slow = bounded(2, 1 << 30);
         let mut permits = window.permits(250).await;
         let mut occupancies = Vec::new();
         for _ in 0..3 {
@@ -328,7 +329,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn waiting_jobs_move_once() {
-        let (window, slow) = (bounded(3, 1 << 30), bounded(2, 1 << 30));
+        let window = bounded(3, 1 << 30);
+        let slow = bounded(2, 1 << 30);
         let occupancy = window.permits(1).await.occupy(10).await;
         occupancy.move_to(&slow);
         tokio::time::advance(SLOW_AFTER).await;
@@ -341,9 +343,11 @@ mod tests {
 
     #[tokio::test]
     async fn waiting_jobs_move_when_there_is_room() {
-        let (window, slow) = (bounded(3, 1 << 30), bounded(1, 1 << 30));
+        let window = bounded(3, 1 << 30);
+        let slow = bounded(1, 1 << 30);
         let mut permits = window.permits(250).await;
-        let (first, second) = (permits.occupy(10).await, permits.occupy(10).await);
+        let first = permits.occupy(10).await;
+        let second = permits.occupy(10).await;
         let third = permits.occupy(10).await;
         drop(permits);
         first.move_to(&slow);
@@ -375,7 +379,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_job_of_a_provider_lane_stays_in_its_window() {
-        let (window, slow) = (unbounded(2, 1 << 30), bounded(3, 1 << 30));
+        let window = unbounded(2, 1 << 30);
+        let slow = bounded(3, 1 << 30);
         let occupancy = window.permits(1).await.occupy(10).await;
         occupancy.move_to(&slow);
         tokio::time::advance(SLOW_AFTER).await;

@@ -107,7 +107,8 @@ impl RelayAnswers {
     ) -> Option<Doubt> {
         let event = &mut judgement.event;
         let earlier = (job.attempt > 0).then(|| self.deferred.remove(&job.id));
-        let (earlier, now) = (earlier.flatten(), event.occurred_at);
+        let earlier = earlier.flatten();
+        let now = event.occurred_at;
         if event.kind == EventKind::Delivered {
             self.accept(job, began, earlier);
             return None;
@@ -119,7 +120,8 @@ impl RelayAnswers {
             seen.lock().refuse(kind, job, earlier, event)
         });
         let doubt = doubts.into_iter().flatten().max()?;
-        let (at, count) = (now, earlier.map_or(1, |earlier| earlier.count + 1));
+        let at = now;
+        let count = earlier.map_or(1, |earlier| earlier.count + 1);
         self.deferred.insert(job.id, Deferred { kind, at, count, doubts });
         if event.kind == EventKind::Bounced {
             let soon = now.checked_add(PACED_DELAY).ok();
@@ -131,7 +133,8 @@ impl RelayAnswers {
                 None => EventKind::Expired,
             };
         }
-        (event.bounce_class, event.is_dead_address) = (Some(BounceClass::Policy), false);
+        event.bounce_class = Some(BounceClass::Policy);
+        event.is_dead_address = false;
         event.detail = doubt.detail().to_owned();
         Some(doubt)
     }
@@ -174,7 +177,8 @@ impl Kind {
     fn of(stage: SmtpStage, event: &Event) -> Option<Self> {
         use BounceClass::{BadDomain, InactiveMailbox, InvalidRecipient, MailboxFull};
 
-        let (reply, class) = (event.reply.as_ref()?, event.bounce_class?);
+        let reply = event.reply.as_ref()?;
+        let class = event.bounce_class?;
         let matters = match class {
             InvalidRecipient | InactiveMailbox | BadDomain | MailboxFull => true,
             BounceClass::MessageTooLarge => false,
@@ -202,7 +206,8 @@ impl Seen {
         earlier: Option<Deferred>,
         event: &Event,
     ) -> Option<Doubt> {
-        let (is_run, now) = (self.extend_run(kind, job.recipient_key), event.occurred_at);
+        let is_run = self.extend_run(kind, job.recipient_key);
+        let now = event.occurred_at;
         let is_known = self.known.get(&kind).is_some_and(|until| now < *until);
         let takes_other_mail =
             (self.accepted_at.zip(earlier)).is_some_and(|(accepted_at, earlier)| {

@@ -92,7 +92,8 @@ impl LimitedDomains {
 
     /// Starts to watch a domain, or goes on watching it.
     pub(crate) fn watch(&self, scope: Scope) {
-        let (mut watched, now) = (self.watched.write(), Instant::now());
+        let mut watched = self.watched.write();
+        let now = Instant::now();
         let domain = watched.entry(scope).or_insert_with_key(|scope| {
             let state = State { waiting: 0, asking: Arc::default(), watched_until: now };
             Arc::new(LimitedDomain { scope: scope.clone(), state: Mutex::new(state) })
@@ -124,7 +125,8 @@ impl LimitedDomains {
     /// Waits for a token of `domain`, however many jobs wait. Returns `false` if that takes too long.
     pub(crate) async fn token(&self, domain: &LimitedDomain, class: Class) -> bool {
         let _asking = Arc::clone(&domain.state.lock().asking);
-        let (limits, waiter): (_, Arc<dyn Waiter>) = (Limits::of_domain(), Arc::new(OneJob(class)));
+        let limits = Limits::of_domain();
+        let waiter: Arc<dyn Waiter> = Arc::new(OneJob(class));
         let token = self.throttle.token(domain.scope.clone(), &limits, &waiter);
         tokio::time::timeout(TOKEN_TIMEOUT, token).await.is_ok()
     }

@@ -14,7 +14,8 @@ const MAX_LEARNED: usize = 1000;
 impl Limiter {
     /// The limits of all providers, or of `only` one.
     pub(crate) fn list(&self, only: Option<&Provider>) -> ListLimitsResponse {
-        let (table, now) = (self.table.get(), self.clock.now());
+        let table = self.table.get();
+        let now = self.clock.now();
         let mut names: Vec<Provider> = table.own.keys().cloned().collect();
         names.sort();
         names.insert(0, Provider::new(ALL_PROVIDERS));
@@ -59,7 +60,8 @@ impl Limiter {
         match state.scope() {
             Scope::Path(path) => row.source = path.source.to_string(),
             Scope::Domain { tenant, domain, .. } => {
-                (row.tenant, row.sending_domain) = (tenant.to_string(), domain.to_string());
+                row.tenant = tenant.to_string();
+                row.sending_domain = domain.to_string();
             }
         }
         Some(row)

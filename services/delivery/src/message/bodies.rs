@@ -190,7 +190,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_shared_body_is_read_once() {
-        let (bodies, reads) = (Bodies::new(MIB), AtomicUsize::new(0));
+        let bodies = Bodies::new(MIB);
+        let reads = AtomicUsize::new(0);
         let read = || async {
             reads.fetch_add(1, Ordering::Relaxed);
             tokio::task::yield_now().await;
@@ -234,8 +235,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_tenant_whose_bodies_are_stuck_holds_up_nobody() {
-        let (bodies, read) = (Bodies::new(3 * MIB), || async { Ok(body()) });
-        let (acme, other) = (acme(), "other".parse().unwrap());
+        let bodies = Bodies::new(3 * MIB);
+        let read = || async { Ok(body()) };
+        let acme = acme();
+        let other = "other".parse().unwrap();
         let _stuck = bodies.get(&acme, "a", 2 * MIB, read()).await.unwrap();
         let (next, of_other) = tokio::join!(
             bodies.get(&acme, "b", MIB, read()),

@@ -52,8 +52,8 @@ impl Copier {
 
     fn token(&self, job: &Job) -> Option<String> {
         let keys = self.token_keys.as_ref().filter(|_| job.is_tracked)?;
-        let (alias, due_at) =
-            (self.directory.alias(&job.tenant), job.send_at.unwrap_or(job.accepted_at));
+        let alias = self.directory.alias(&job.tenant);
+        let due_at = job.send_at.unwrap_or(job.accepted_at);
         let token = Token::new(&alias, job.id, RecipientKey::of(&job.recipient), due_at);
         Some(token.mint(Purpose::Tracking, keys))
     }

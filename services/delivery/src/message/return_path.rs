@@ -71,7 +71,9 @@ fn feedback_id(job: &Job, domain: &SendingDomain) -> String {
     if !campaign.is_empty() {
         campaign.push(':');
     }
-    let (tenant, class, sender) = (&job.tenant, job.class, domain.name.as_str());
+    let tenant = &job.tenant;
+    let class = job.class;
+    let sender = domain.name.as_str();
     format!("Feedback-ID: {campaign}{tenant}:{class}:{sender:-<5.15}\r\n")
 }
 
@@ -93,7 +95,8 @@ mod tests {
     use crate::judge::tests::job;
 
     fn domain(name: &str, state: DomainState) -> SendingDomain {
-        let (tenant, name) = ("acme".parse().unwrap(), name.parse().unwrap());
+        let tenant = "acme".parse().unwrap();
+        let name = name.parse().unwrap();
         SendingDomain {
             state,
             return_path_is_published: state == DomainState::Verified,
@@ -149,7 +152,8 @@ mod tests {
     #[test]
     fn bulk_mail_can_be_unsubscribed_from_with_one_click() {
         let fields = |job: &Job, content: &str| {
-            let (keys, url) = (Keys::new(&[1; 32], &[]), "https://mail.example.com/u/");
+            let keys = Keys::new(&[1; 32], &[]);
+            let url = "https://mail.example.com/u/";
             let domain = domain("shop.example", DomainState::Verified);
             let report_fields =
                 ReportFields::new(&keys, Some(url), job, &job.tenant, &domain, content.as_bytes());

@@ -88,8 +88,8 @@ impl Signatures {
 
     /// The closest proven domain of any tenant that covers mail that Postrider itself has written (ADR 79).
     fn find_for_own_mail(&self, content: &[u8]) -> Option<CoveringDomain> {
-        let (author, records) =
-            (self.author.domain(content)?, self.directory.list(&domain_prefix(None)));
+        let author = self.author.domain(content)?;
+        let records = self.directory.list(&domain_prefix(None));
         let (key, record) = author.ancestors().find_map(|name| {
             records.iter().find(|(_, record)| {
                 let domain = record.value.as_deref().ok().and_then(DirectoryRecord::domain);
@@ -118,7 +118,8 @@ impl Signatures {
         let signer = self.signer(key, record).await?;
         let plan = Plan::of(head, content);
         let max_size = signer.longest(&plan);
-        let (head, content) = (head.clone(), content.clone());
+        let head = head.clone();
+        let content = content.clone();
         let sign = move || {
             let signed = signer.sign(&plan, &head, &content);
             signed.map(Bytes::from).map_err(|error| error.to_string())

@@ -182,7 +182,8 @@ impl MtaSts {
         {
             let _ = timeout_at(started + HOLD, end.changed()).await;
         }
-        let (cached, failure) = (self.valid(domain), last_attempt().and_then(|last| last.failure));
+        let cached = self.valid(domain);
+        let failure = last_attempt().and_then(|last| last.failure);
         let is_known = cached.as_ref().is_some_and(|cached| cached.id == id);
         Discovery { is_fetching: !is_known && failure.is_none(), cached, failure }
     }
@@ -211,7 +212,8 @@ impl MtaSts {
         let (open, end) = watch::channel(());
         let fetch = Running { started: Instant::now(), end };
         running.insert(domain.clone(), fetch.clone());
-        let (this, domain) = (Arc::clone(self), domain.clone());
+        let this = Arc::clone(self);
+        let domain = domain.clone();
         let fetching = async move {
             this.fetch(&domain, purpose).await;
             drop(open);
@@ -236,7 +238,8 @@ impl MtaSts {
         let failure = match self.fetcher.fetch(domain).await {
             Ok(policy) => {
                 tracing::debug!(%domain, mode = ?policy.mode, "MTA-STS policy fetched");
-                let (id, fetched_at) = (Arc::clone(&id), self.clock.now());
+                let id = Arc::clone(&id);
+                let fetched_at = self.clock.now();
                 self.store.put(domain, Cached { id, policy, fetched_at, tried_at, used_at }).await;
                 None
             }
@@ -298,8 +301,11 @@ mod tests {
         let week = StsPolicy::parse(b"version: STSv1\nmode: enforce\nmx: a.test\nmax_age: 604800")
             .unwrap();
         let due = |used, fetched, tried, now| {
-            let (used_at, fetched_at, tried_at) = (hour(used), hour(fetched), hour(tried));
-            let (id, policy) = ("1".into(), week.clone());
+            let used_at = hour(used);
+            let fetched_at = hour(fetched);
+            let tried_at = hour(tried);
+            let id = "1".into();
+            let policy = week.clone();
             is_due(&Cached { id, policy, fetched_at, tried_at, used_at }, hour(now))
         };
         assert_eq!([due(0, 0, 0, 23), due(0, 0, 0, 24)], [false, true]);

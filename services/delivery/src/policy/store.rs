@@ -132,7 +132,8 @@ impl Store {
 
     /// Replaces the policy of `domain`. This worker obeys it at once.
     pub(super) async fn put(&self, domain: &Domain, cached: Cached) {
-        let (key, cached) = (key(domain), Arc::new(cached));
+        let key = key(domain);
+        let cached = Arc::new(cached);
         self.unstored.insert(domain.clone(), Arc::clone(&cached));
         if !self.reserve(domain, &cached) {
             tracing::warn!(%domain, "no room for an MTA-STS policy, keeping it only in this worker");
@@ -171,7 +172,8 @@ impl Store {
         let count = self.bucket.forget(
             |stored| matches!(stored, Stored::Policy(cached) if cached.tried_at + TLS_POLICIES_AGE < now),
         );
-        let (mut bytes, mut found) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut found = Vec::new();
         for (key, record) in self.bucket.list("") {
             let Some(cached) = policy_in(&record) else {
                 continue;

@@ -108,11 +108,13 @@ impl TlsaDomains {
         last: Option<Check>,
     ) -> Option<Check> {
         let permit = Arc::clone(&self.running).try_acquire_owned().ok()?;
-        let ((open, end), began) = (watch::channel(()), Instant::now());
+        let (open, end) = watch::channel(());
+        let began = Instant::now();
         let check =
             Check { began, hold_until: last.map_or(began + HOLD, |last| last.hold_until), end };
         self.checks.insert(domain.clone(), check.clone());
-        let (this, domain) = (Arc::clone(self), domain.clone());
+        let this = Arc::clone(self);
+        let domain = domain.clone();
         let checking = async move {
             this.check(&domain, route.as_deref()).await;
             drop((open, permit));
@@ -140,7 +142,8 @@ impl TlsaDomains {
 
     /// After an error, the next check tries again.
     async fn add(&self, domain: &Domain) {
-        let (now, stored) = (self.clock.now(), self.stored(domain));
+        let now = self.clock.now();
+        let stored = self.stored(domain);
         if stored.is_some_and(|seen_at| now < seen_at + RENEWAL) {
             return;
         }

@@ -174,7 +174,8 @@ impl Intake {
 
     /// The judgement of an expired job if a suspension held it back. Unlike the screen, this finds the job's provider.
     async fn expired_by_provider(&self, job: &Job) -> Option<Box<Judgement>> {
-        let (orders, now) = (self.screen.orders.current(), self.clock.now());
+        let orders = self.screen.orders.current();
+        let now = self.clock.now();
         if !orders.suspends_a_provider() {
             return None;
         }

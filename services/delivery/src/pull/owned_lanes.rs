@@ -154,13 +154,15 @@ impl OwnedLanes {
     /// Runs each puller with an equal share of the window until the lanes change.
     fn pull(&self, pullers: Vec<(Puller, Stay)>) {
         let streams = pullers.len().max(1);
-        let (jobs, bytes) = (self.window / streams, self.window_bytes / streams as u64);
+        let jobs = self.window / streams;
+        let bytes = self.window_bytes / streams as u64;
         let mut windows = Vec::new();
         for (puller, stay) in pullers {
             let window = Window::new(jobs, bytes, stay);
             windows.push(window.clone());
-            let (intake, tasks, end) =
-                (Arc::clone(&self.intake), self.tasks.clone(), self.pulling.clone());
+            let intake = Arc::clone(&self.intake);
+            let tasks = self.tasks.clone();
+            let end = self.pulling.clone();
             self.tasks.spawn_vital("pull", stream::run(puller, window, intake, tasks, end));
         }
         let moving = move_slow_jobs(windows, self.slow.clone(), self.pulling.clone());

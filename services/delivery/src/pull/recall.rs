@@ -130,7 +130,8 @@ impl Recaller {
 
 impl Served {
     fn new(cause: Tag, demand: Arc<Demand>, tenants: HashSet<Tag>) -> Self {
-        let (readers, last_recall) = (VecDeque::new(), (0, Instant::now()));
+        let readers = VecDeque::new();
+        let last_recall = (0, Instant::now());
         let mut served = Self { cause, demand, readers, last_recall, has_failed: false };
         served.follow(tenants);
         served

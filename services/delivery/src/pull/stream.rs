@@ -92,7 +92,8 @@ async fn admit(job: Pulled, permits: &mut Permits, intake: &Arc<Intake>, tasks: 
 async fn unpack(batch: ScheduledBatch, permits: &mut Permits, intake: &Arc<Intake>, tasks: &Tasks) {
     let bytes: Vec<usize> = batch.jobs().map(Bytes::len).collect();
     let occupancies = permits.occupy_together(&bytes).await;
-    let (intake, intake_tasks) = (Arc::clone(intake), tasks.clone());
+    let intake = Arc::clone(intake);
+    let intake_tasks = tasks.clone();
     tasks.spawn("unpack", async move {
         for (job, occupancy) in intake.unpack(batch).await.into_iter().zip(occupancies) {
             spawn_intake(job, occupancy, &intake, &intake_tasks);

@@ -122,7 +122,8 @@ pub(super) async fn wait_for_slot(
     peer: &Peer<'_>,
     gives_up: impl Fn(Wait) -> bool,
 ) -> Option<Permit> {
-    let (target, waiter): (_, Arc<dyn Waiter>) = (peer.target(source), site.clone());
+    let target = peer.target(source);
+    let waiter: Arc<dyn Waiter> = site.clone();
     while site.has_waiting() {
         let limits = limits(sender, source, &target.path);
         let wait = match sender.throttle.slot(target.clone(), &limits, &waiter).await {

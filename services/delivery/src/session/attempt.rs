@@ -91,8 +91,10 @@ async fn send(
         Ok(result) => result,
         Err(disposition) => return disposition,
     };
-    let (job, provider) = (&outgoing.active.job, &connection.hop.provider);
-    let (hop, now) = (Some(connection.hop.clone()), sender.clock.now());
+    let job = &outgoing.active.job;
+    let provider = &connection.hop.provider;
+    let hop = Some(connection.hop.clone());
+    let now = sender.clock.now();
     let mut judgement = sender.judge.judge(job, provider, result, hop, now);
     let doubt = review_relay(sender, site, connection, outgoing, &mut judgement);
     if is_paced {
@@ -113,7 +115,8 @@ fn review_relay(
     outgoing: &Outgoing,
     judgement: &mut Judgement,
 ) -> Option<Doubt> {
-    let (hop, active) = (&connection.hop, &outgoing.active);
+    let hop = &connection.hop;
+    let active = &outgoing.active;
     let answers = site.pool.outlet(&hop.source)?.answers.as_ref()?;
     let began = active.times.taken.unwrap_or(judgement.event.occurred_at);
     let doubt = answers.review(&sender.judge, &active.job, began, judgement)?;
@@ -154,7 +157,8 @@ fn update_host(
     connection: &mut Connection,
     result: &TransactionResult,
 ) {
-    let (hosts, host) = (&sender.hosts, &connection.hop.mx_host);
+    let hosts = &sender.hosts;
+    let host = &connection.hop.mx_host;
     if matches!(result, Ok(client::Outcome::Delivered(_))) {
         connection.delivered += 1;
         hosts.succeeded(host);

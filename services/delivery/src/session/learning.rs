@@ -37,7 +37,8 @@ pub(super) async fn record_outcome(
             return false;
         }
         Outcome::Refused(refusal) => {
-            let (provider, job) = (&connection.hop.provider, &active.job);
+            let provider = &connection.hop.provider;
+            let job = &active.job;
             let read = |reply: &Reply| limited(sender, provider, stage(refusal.verb), reply);
             let limited = read(&refusal.reply);
             let addresses = job.sender.iter().chain([&job.recipient]);

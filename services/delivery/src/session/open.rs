@@ -147,7 +147,8 @@ async fn is_about_source(
     claim: &Claim,
     failure: &NotConnected,
 ) -> bool {
-    let (outlet, now) = (&claim.source().outlet, sender.clock.now());
+    let outlet = &claim.source().outlet;
+    let now = sender.clock.now();
     match failure.blame {
         // The relay works, but takes no more connections.
         Blame::Source if outlet.connector.relay().is_some() && claim.connections() > 0 => {
@@ -205,7 +206,8 @@ pub(super) fn judge_failure(
         refused_at: failure.refused_at,
         detail: failure.detail.clone(),
     };
-    let (hop, now) = (failure.hop.clone(), sender.clock.now());
+    let hop = failure.hop.clone();
+    let now = sender.clock.now();
     let provider = site.route.provider_of(hop.as_ref().map_or("", |hop| &hop.mx_host));
     sender.judge.judge(&active.job, provider, result, hop, now)
 }

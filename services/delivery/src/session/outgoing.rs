@@ -232,7 +232,8 @@ pub(crate) fn unsigned(
 ) -> Disposition {
     let detail = format!("not sent, as it cannot be signed: {problem}");
     let result = AttemptResult::soft(BounceClass::AuthFailure, detail);
-    let (provider, now) = (site.provider(), sender.clock.now());
+    let provider = site.provider();
+    let now = sender.clock.now();
     let judgement = sender.judge.judge(&active.job, provider, result, None, now);
     Disposition::Settle(Box::new(judgement))
 }

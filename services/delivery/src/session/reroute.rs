@@ -19,7 +19,8 @@ pub(crate) fn reroute(
     judgement: &Judgement,
 ) -> Option<Disposition> {
     let event = &judgement.event;
-    let (stage, reply) = (judgement.refused_at?, event.reply.as_ref()?);
+    let stage = judgement.refused_at?;
+    let reply = event.reply.as_ref()?;
     let class = event.bounce_class?;
     if event.kind == EventKind::Bounced {
         return None;
@@ -47,7 +48,8 @@ pub(crate) fn try_other_exchanger(
     connection: &mut Connection,
     outgoing: &Outgoing,
 ) -> Option<Disposition> {
-    let (hosts, host) = (&sender.hosts, &connection.hop.mx_host);
+    let hosts = &sender.hosts;
+    let host = &connection.hop.mx_host;
     hosts.failed(host);
     if outgoing.active.was_moved || !hosts.has_other(&site.route, host) {
         return None;

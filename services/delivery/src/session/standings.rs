@@ -83,7 +83,8 @@ impl Standings {
         slot: &SlotGuard,
         step: F,
     ) -> F::Output {
-        let (mut step, began) = (std::pin::pin!(step), Instant::now());
+        let mut step = std::pin::pin!(step);
+        let began = Instant::now();
         let patience = match self.of(target) {
             Standing::Prompt => SLOW_AFTER,
             Standing::Slow if !self.accepting.contains_key(target) => Duration::ZERO,
@@ -141,7 +142,8 @@ mod tests {
     }
 
     fn target(provider: &str, address: &str) -> Target {
-        let (provider, source) = (Provider::new(provider), "mta-1".parse().unwrap());
+        let provider = Provider::new(provider);
+        let source = "mta-1".parse().unwrap();
         Target { path: Path { provider, source }, address: address.into() }
     }
 
@@ -182,7 +184,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_exchanger_that_has_stopped_taking_mail_speaks_only_until_another_takes_some() {
-        let (closed, open) = (target("google", "192.0.2.1"), target("google", "192.0.2.2"));
+        let closed = target("google", "192.0.2.1");
+        let open = target("google", "192.0.2.2");
         let standings = Standings::default();
         standings.record_delivery(&closed);
         for _ in 0..CLOSED_AFTER {

@@ -25,7 +25,9 @@ impl SessionLoop<'_> {
     /// overtake the bulk mail of all others.
     pub(super) async fn wait_for_signature(&mut self, outgoing: &Outgoing) {
         let _waiting = self.site.count_session(SessionState::WaitingForWorker);
-        let (site, slot, following) = (self.site, &self.permit.slot, self.following.as_ref());
+        let site = self.site;
+        let slot = &self.permit.slot;
+        let following = self.following.as_ref();
         let promoting = async {
             needed(site, slot, following).await;
             for message in [outgoing].into_iter().chain(following) {

@@ -18,7 +18,8 @@ pub(crate) fn record(traces: &Traces, active: &ActiveJob, event: &Event) {
     let Some(carried) = traces.carried(&active.job.traceparent) else {
         return;
     };
-    let (times, until) = (active.times, event.occurred_at);
+    let times = active.times;
+    let until = event.occurred_at;
     let message = parent(carried, active.job.accepted_at, times.pulled);
     let from = times.stored;
     let attempt = traces.record(&message, attempt(active, event, from));

@@ -107,7 +107,8 @@ impl State {
         let last = Refusal { provider: path.provider.clone(), reply, at, deliveries: 0 };
         let at_provider = is_well_known.then(|| Some(path.provider.clone()));
         for only in at_provider.into_iter().chain([None]) {
-            let (source, last) = (path.source.clone(), last.clone());
+            let source = path.source.clone();
+            let last = last.clone();
             match self.blocks.iter_mut().find(|it| it.source == source && it.only == only) {
                 Some(block) => {
                     block.add(1);
@@ -148,7 +149,8 @@ mod tests {
 
     /// Plays `results` from one source: a small letter is a delivery, and a capital a refusal. Only g is well known.
     fn play(results: &str) -> Troubles {
-        let (troubles, source) = (Troubles::default(), "eu-1".parse::<Source>().unwrap());
+        let troubles = Troubles::default();
+        let source = "eu-1".parse::<Source>().unwrap();
         for result in results.chars() {
             let provider = Provider::new(&result.to_ascii_lowercase().to_string());
             let mut state = troubles.0.lock();

@@ -16,7 +16,9 @@ impl Site {
     /// once a second.
     pub(crate) fn measure(&self) -> bool {
         let mut state = self.lock();
-        let (taken, oldest, now) = (state.taken, state.waiting.oldest(), Instant::now());
+        let taken = state.taken;
+        let oldest = state.waiting.oldest();
+        let now = Instant::now();
         state.postponing.measure(taken, now);
         if state.sessions.measure_bottleneck(now) == Bottleneck::Worker {
             state.postponing.start_over(now);

@@ -72,7 +72,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_pause_doubles_from_one_to_four_seconds() {
-        let (mut circuit_breaker, mut now) = (CircuitBreaker::default(), Instant::now());
+        let mut circuit_breaker = CircuitBreaker::default();
+        let mut now = Instant::now();
         assert!(!circuit_breaker.is_open(now));
         let mut pauses = Vec::new();
         for _ in 0..8 {
@@ -92,7 +93,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_one_probe_runs_after_a_failure() {
-        let (mut circuit_breaker, now) = (CircuitBreaker::default(), Instant::now());
+        let mut circuit_breaker = CircuitBreaker::default();
+        let now = Instant::now();
         circuit_breaker.tried(now);
         assert!(!circuit_breaker.is_open(now), "nothing has failed");
         for _ in 0..20 {
@@ -110,7 +112,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn failures_are_remembered_after_the_pause() {
-        let (mut circuit_breaker, now) = (CircuitBreaker::default(), Instant::now());
+        let mut circuit_breaker = CircuitBreaker::default();
+        let now = Instant::now();
         circuit_breaker.failed(now);
         let then = now + MIN_PAUSE;
         assert!(!circuit_breaker.is_open(then) && circuit_breaker.is_remembered(then));

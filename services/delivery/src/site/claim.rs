@@ -76,7 +76,8 @@ impl Site {
 
     /// Each source with its open connections.
     pub(crate) fn connections_by_source(&self) -> Vec<(&SiteSource, u32)> {
-        let (state, sources) = (self.lock(), self.sources.iter().enumerate());
+        let state = self.lock();
+        let sources = self.sources.iter().enumerate();
         sources.map(|(at, source)| (source, state.choice.connections(at))).collect()
     }
 }
@@ -118,7 +119,8 @@ impl Claim {
 
     /// Records a failed connection. Returns whether another source should try before it counts as an attempt.
     pub(crate) fn record_failure(&self) -> bool {
-        let (working, choice) = (self.site.working(), &mut self.site.lock().choice);
+        let working = self.site.working();
+        let choice = &mut self.site.lock().choice;
         choice.record_failure(self.number, &working, Instant::now())
     }
 

@@ -113,7 +113,8 @@ mod tests {
 
     /// A site that has sent `rate` jobs a second for this many `seconds`, and the time after that.
     fn sending(rate: u64, seconds: u32) -> (Postponing, Instant) {
-        let (mut postponing, start) = (Postponing::default(), Instant::now());
+        let mut postponing = Postponing::default();
+        let start = Instant::now();
         for second in 0..=seconds {
             postponing.measure(rate * u64::from(second), start + SECOND * second);
         }

@@ -233,7 +233,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_site_that_cannot_be_reached_is_tried_over_one_connection() {
-        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        let mut sessions = Sessions::default();
+        let now = Instant::now();
         assert_eq!(add_all(&mut sessions, now), FIRST_CONNECTIONS);
         for _ in 0..FIRST_CONNECTIONS {
             sessions.not_connected(now);
@@ -244,7 +245,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_connection_does_not_affect_open_connections() {
-        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        let mut sessions = Sessions::default();
+        let now = Instant::now();
         add_all(&mut sessions, now);
         sessions.enter(SessionState::Connected, now);
         assert_eq!(add_all(&mut sessions, now), 20);
@@ -285,7 +287,8 @@ mod tests {
     /// Its connects take longer than the pauses between them, so some are always in progress.
     #[tokio::test(start_paused = true)]
     async fn a_silent_site_is_tried_over_one_connection() {
-        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        let mut sessions = Sessions::default();
+        let now = Instant::now();
         add_all(&mut sessions, now);
         sessions.enter(SessionState::Connected, now);
         sessions.leave(SessionState::Connected);

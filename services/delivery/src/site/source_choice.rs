@@ -189,7 +189,8 @@ mod tests {
 
     #[tokio::test]
     async fn one_busy_site_follows_the_weights() {
-        let (mut choice, mut sent) = (choice(&[6, 3, 1]), [0_u32; 3]);
+        let mut choice = choice(&[6, 3, 1]);
+        let mut sent = [0_u32; 3];
         for _ in 0..1000 {
             let source = choice.order(vec![0, 1, 2], Instant::now())[0];
             (0..100).for_each(|_| choice.record_message(source));
@@ -210,7 +211,8 @@ mod tests {
     /// Its share is two thirds of a connection.
     #[tokio::test]
     async fn a_lighter_source_gets_part_of_a_connection_only_while_it_is_behind() {
-        let (mut choice, now) = (choice(&[3, 2]), Instant::now());
+        let mut choice = choice(&[3, 2]);
+        let now = Instant::now();
         choice.claim(0);
         choice.record_connect(0);
         choice.record_full(0, now);
@@ -227,7 +229,8 @@ mod tests {
     #[tokio::test]
     async fn a_failure_counts_after_three_sources_or_all() {
         for (sources, tries) in [(1, 1), (2, 2), (16, 3)] {
-            let (mut choice, now) = (choice(&vec![1; sources]), Instant::now());
+            let mut choice = choice(&vec![1; sources]);
+            let now = Instant::now();
             let working: Vec<usize> = (0..sources).collect();
             let mut tried = vec![choice.order(working.clone(), now)[0]];
             while choice.record_failure(tried[tried.len() - 1], &working, now) {

@@ -62,7 +62,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_worker_is_the_bottleneck_while_connections_mostly_wait_for_it() {
-        let (mut waits, start) = (WorkerWaits::default(), Instant::now());
+        let mut waits = WorkerWaits::default();
+        let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         assert_eq!(waits.measure(2, at(0)), Bottleneck::Site);
         waits.begin(at(0));

@@ -38,8 +38,8 @@ impl Sites {
     /// Postpones the jobs that a slow site does not keep. Postpones none if the site will
     /// soon have sent them all, and other sites have enough room: that saves their way through the queue.
     pub(super) fn postpone_above_share(&self, site: &Site) {
-        let (jobs, bytes) =
-            (self.max_kept_jobs / SPARE_SHARE, self.max_kept_bytes / SPARE_SHARE as u64);
+        let jobs = self.max_kept_jobs / SPARE_SHARE;
+        let bytes = self.max_kept_bytes / SPARE_SHARE as u64;
         let soon = 2 * self.sender.settler.ack_wait;
         if self.slow.has_more_than(jobs, bytes) && site.catches_up(soon) {
             return;
@@ -56,8 +56,8 @@ impl Sites {
             self.sender.settle(active, judgement);
             return;
         }
-        let (settler, waitlist) =
-            (Arc::clone(&self.sender.settler), Waitlist::new(cause, &active.job.tenant));
+        let settler = Arc::clone(&self.sender.settler);
+        let waitlist = Waitlist::new(cause, &active.job.tenant);
         let postponing = async move { settler.postpone_until_recalled(active, waitlist).await };
         self.tasks.spawn("postpone", postponing);
     }
@@ -75,8 +75,8 @@ impl Sites {
 fn divide(room: usize, needs: &[usize]) -> impl Iterator<Item = usize> {
     let needed: usize = needs.iter().sum();
     let covered = needed.min(room / 2);
-    let (even, odd) =
-        ((room - covered) / needs.len().max(1), (room - covered) % needs.len().max(1));
+    let even = (room - covered) / needs.len().max(1);
+    let odd = (room - covered) % needs.len().max(1);
     let numbered = needs.iter().enumerate();
     numbered.map(move |(number, need)| {
         need * covered / needed.max(1) + even + usize::from(number < odd)

@@ -39,7 +39,8 @@ impl Sites {
         for site in self.all() {
             for active in site.take(|active| self.limited_domain(site.provider(), active).is_some())
             {
-                let (route, pool) = (Arc::clone(&site.route), Arc::clone(&site.pool));
+                let route = Arc::clone(&site.route);
+                let pool = Arc::clone(&site.pool);
                 let published = site.transport.published;
                 self.push(Placement { route, pool, published }, active);
             }
@@ -97,7 +98,9 @@ impl Sites {
         placement: &Placement,
         active: &ActiveJob,
     ) -> bool {
-        let (domains, job, screen) = (&self.limiter().domains, &*active.job, &self.sender.screen);
+        let domains = &self.limiter().domains;
+        let job = &*active.job;
+        let screen = &self.sender.screen;
         let Some(recalled) = &active.recalled else {
             return domains.admit(domain, job.class, self.min_share()).await;
         };

@@ -65,7 +65,8 @@ impl Sources {
             None => return Err("the worker does not know this source yet".to_owned()),
         };
         let own_address = connector.source_address.filter(|_| record.is_none());
-        let (relay, probe) = (connector.relay().cloned(), Probe::of(connector));
+        let relay = connector.relay().cloned();
+        let probe = Probe::of(connector);
         let text = |address: Option<std::net::IpAddr>| {
             address.map(|ip| ip.to_string()).unwrap_or_default()
         };

@@ -11,7 +11,8 @@ use prost::Message as _;
 /// `None` if the event is not about mail, or is not readable.
 pub(super) fn entry(mut event: Event) -> Option<Entry> {
     let kind = api::kind_from_wire(event.kind)?;
-    let (state, reaction) = (state(kind, &event), reaction(kind, &event));
+    let state = state(kind, &event);
+    let reaction = reaction(kind, &event);
     if state == State::Anonymous {
         // A machine's request counts nowhere.
         reaction?;

@@ -37,7 +37,8 @@ impl Fullness {
             format!(", and has removed old data of {}", tenants.join(", "))
         };
         let is_full = found.bytes as f64 >= NEARLY_FULL * found.limit as f64 || !tenants.is_empty();
-        let (bytes, limit) = (size(found.bytes), size(found.limit));
+        let bytes = size(found.bytes);
+        let limit = size(found.limit);
         let summary = format!("The message log takes {bytes} of {limit}{removed}.");
         self.reporter.set(is_full.then(|| kinds::LOG_FULL.about("", summary)));
     }

@@ -50,7 +50,8 @@ async fn add(
     let mut attempts = stored.unwrap_or_default().attempts;
     attempts.extend(new);
     attempts.sort_by_key(|attempt| std::cmp::Reverse(super::time(attempt.started_at)));
-    let (mut failures, mut successes) = (0..KEPT_FAILURES, 0..KEPT_SUCCESSES);
+    let mut failures = 0..KEPT_FAILURES;
+    let mut successes = 0..KEPT_SUCCESSES;
     attempts.retain(|attempt| {
         if attempt.succeeded { successes.next().is_some() } else { failures.next().is_some() }
     });

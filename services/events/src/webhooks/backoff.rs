@@ -67,7 +67,8 @@ impl Backoff {
 
     /// Closes the breaker.
     pub(super) fn succeeded(&mut self) {
-        (self.failures, self.pause) = (0, Duration::ZERO);
+        self.failures = 0;
+        self.pause = Duration::ZERO;
     }
 
     /// Counts the failure of a request's attempt number `attempt`, from 1.
@@ -92,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_dead_endpoint_gets_one_request_a_minute() {
-        let (mut backoff, mut now) = (Backoff::default(), Instant::now());
+        let mut backoff = Backoff::default();
+        let mut now = Instant::now();
         (0..16).for_each(|_| backoff.failed(1, now));
         let mut pauses = Vec::new();
         for _ in 0..8 {
@@ -110,7 +112,8 @@ mod tests {
 
     #[test]
     fn batches_shrink_for_an_hour() {
-        let (mut backoff, now) = (Backoff::default(), Instant::now());
+        let mut backoff = Backoff::default();
+        let now = Instant::now();
         backoff.too_large(100_000, now);
         backoff.too_large(400_000, now);
         assert_eq!(backoff.max_bytes(now), 50_000);
@@ -119,7 +122,8 @@ mod tests {
 
     #[test]
     fn a_request_that_always_fails_delays_no_other() {
-        let (mut backoff, now) = (Backoff::default(), Instant::now());
+        let mut backoff = Backoff::default();
+        let now = Instant::now();
         (1..100).for_each(|attempt| backoff.failed(attempt, now));
         assert_eq!(backoff.window(16, now), 16);
         assert!((4..=6).contains(&retry_delay(1).as_secs()));

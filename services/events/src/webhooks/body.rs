@@ -61,13 +61,15 @@ pub(super) fn fits_format(webhook: &StoredWebhook, event: &Event) -> bool {
 
 /// A body with the first of `events`, and as many more as fit the format, the batch size and `max_bytes`.
 pub(super) fn build(webhook: &StoredWebhook, events: &[Event], max_bytes: usize) -> Body {
-    let (format, batch_size) = (webhook.shown.format(), webhook.shown.batch_size.max(1) as usize);
+    let format = webhook.shown.format();
+    let batch_size = webhook.shown.batch_size.max(1) as usize;
     let (begin, separator, end) = match format {
         WebhookFormat::Ndjson => ("", "\n", "\n"),
         _ if batch_size > 1 || format == WebhookFormat::Sendgrid => ("[", ",", "]"),
         _ => ("", "", ""),
     };
-    let (mut body, mut ids) = (Vec::from(begin), Vec::new());
+    let mut body = Vec::from(begin);
+    let mut ids = Vec::new();
     for event in events.iter().take(batch_size) {
         if !ids.is_empty() && !fits_format(webhook, event) {
             break;

@@ -122,7 +122,8 @@ impl Client {
 
     /// Makes one attempt.
     pub(super) async fn post(&self, webhook: &StoredWebhook, request: &Body) -> Posted {
-        let (now, started) = (self.settings.clock.now(), Instant::now());
+        let now = self.settings.clock.now();
+        let started = Instant::now();
         let mut attempt = WebhookAttempt {
             request_id: request.webhook_id(),
             started_at: Some(api::timestamp_to_wire(now)),
@@ -216,7 +217,8 @@ fn delay(text: &str, now: Timestamp) -> Option<Duration> {
 }
 
 async fn beginning(mut answer: Response) -> Vec<u8> {
-    let (mut body, deadline) = (Vec::new(), Instant::now() + BODY_TIMEOUT);
+    let mut body = Vec::new();
+    let deadline = Instant::now() + BODY_TIMEOUT;
     while body.len() < MAX_ANSWER_BYTES
         && let Ok(Ok(Some(chunk))) = tokio::time::timeout_at(deadline, answer.chunk()).await
     {

@@ -114,7 +114,8 @@ async fn queue_tenant(
     webhooks: &[Arc<StoredWebhook>],
     mut events: Vec<&Event>,
 ) -> Result<(), QueueError> {
-    let (mut cost, mut queueing) = (0, Vec::new());
+    let mut cost = 0;
+    let mut queueing = Vec::new();
     for webhook in webhooks {
         let events = wanted(webhook, &events);
         let groups = request::groups(&events, Grouping::Batches(webhook.shown.batch_size));
@@ -153,7 +154,8 @@ pub(super) async fn queue(
     if events.is_empty() {
         return Ok(());
     }
-    let (outbox, batch_size) = (outbox(webhook), webhook.shown.batch_size);
+    let outbox = outbox(webhook);
+    let batch_size = webhook.shown.batch_size;
     // listmonk counts a repeated bounce again, and a restart repeats bundles.
     let may_bundle = batch_size <= 1 && webhook.shown.format() != WebhookFormat::Listmonk;
     let is_behind = shared.room.waiting(&outbox).await? + events.len() as u64 > MAX_UNBUNDLED;

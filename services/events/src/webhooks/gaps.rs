@@ -157,7 +157,8 @@ impl Present {
         if last.cursor.parse().ok() < Some(beginning) && was_on_at(complete_since) {
             return Some(Loss::Unread);
         }
-        let (expired_until, last_number) = (self.expired_until(last), self.checkpoint.last_number);
+        let expired_until = self.expired_until(last);
+        let last_number = self.checkpoint.last_number;
         let has_expired = match time(last.taken_at) {
             // Requests came after the checkpoint, which is a message itself, and nobody looked before they expired.
             Some(at) if at <= expired_until && last_number > last.last_number + 1 => {

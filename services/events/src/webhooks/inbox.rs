@@ -14,7 +14,8 @@ use tokio::sync::Notify;
 use super::{RETRY_DELAY, Shared, fan_out, request};
 
 pub(super) fn of(tenant: &Tenant) -> Outbox {
-    let (tenant, webhook) = (tenant.clone(), api::inbox_id(tenant));
+    let webhook = api::inbox_id(tenant);
+    let tenant = tenant.clone();
     Outbox { tenant, webhook }
 }
 

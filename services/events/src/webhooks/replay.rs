@@ -44,7 +44,8 @@ async fn queue_from(
     span: WebhookReplay,
     position: &mut (Since, Timestamp),
 ) -> Result<(), QueueError> {
-    let (outbox, times) = (outbox(webhook), time(span.since)..=time(span.until));
+    let outbox = outbox(webhook);
+    let times = time(span.since)..=time(span.until);
     let is_replayed = |event: &&Event| {
         event.tenant == webhook.tenant.as_str() && times.contains(&time(event.occurred_at))
     };

@@ -60,7 +60,8 @@ pub(super) fn groups<'a>(
             // Each size is a subject of the outbox, so there are few sizes.
             Grouping::Bundles => MAX_BUNDLE.min(1 << events.len().checked_ilog2()?),
         };
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         while count < events.len().min(max_events) && bytes < MAX_BATCH_BYTES {
             bytes += events[count].encoded_len();
             count += 1;

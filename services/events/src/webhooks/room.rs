@@ -118,7 +118,8 @@ impl Usage {
     fn add(&mut self, outbox: &Outbox, bytes: usize) {
         let bytes = OutboxSize::counted_bytes(bytes);
         let size = self.sizes.outboxes.entry(outbox.clone()).or_default();
-        (size.requests, size.bytes) = (size.requests + 1, size.bytes + bytes);
+        size.requests += 1;
+        size.bytes += bytes;
         *self.tenants.entry(outbox.tenant.clone()).or_default() += bytes;
         self.total += bytes;
     }
@@ -135,7 +136,8 @@ mod tests {
         usage.sizes.capacity = CAPACITY;
         // Fills a new outbox, and returns its part of the capacity in per cent.
         let mut fill = |tenant: &str| {
-            let (tenant, webhook) = (tenant.parse().unwrap(), model::WebhookId::fresh());
+            let tenant = tenant.parse().unwrap();
+            let webhook = model::WebhookId::fresh();
             let outbox = Outbox { tenant, webhook };
             while usage.reserve(&outbox, 4000) && usage.total < 2 * CAPACITY {}
             100.0 * usage.bytes(&outbox) as f64 / CAPACITY as f64
@@ -154,7 +156,8 @@ mod tests {
         let mut usage = Usage::default();
         usage.sizes.capacity = CAPACITY;
         for _ in 0..1000 {
-            let (tenant, webhook) = ("hostile".parse().unwrap(), model::WebhookId::fresh());
+            let tenant = "hostile".parse().unwrap();
+            let webhook = model::WebhookId::fresh();
             usage.reserve(&Outbox { tenant, webhook }, 4000);
         }
         assert!(usage.total < CAPACITY * 51 / 100, "{}", usage.total);

@@ -108,10 +108,12 @@ impl Sender {
         let Some(current) = self.shared.current(&self.webhook) else {
             return false;
         };
-        let (old, new) = (&self.webhook.shown, &current.shown);
+        let old = &self.webhook.shown;
+        let new = &current.shown;
         // Somebody may have corrected what was wrong.
         if (&old.settings_sha256, old.enabled_at) != (&new.settings_sha256, new.enabled_at) {
-            (self.backoff, self.failing_since) = (Backoff::default(), None);
+            self.backoff = Backoff::default();
+            self.failing_since = None;
             self.retry_all_now();
         }
         self.webhook = current;
@@ -136,7 +138,8 @@ impl Sender {
                 },
             };
             let Some(open) = open else { continue };
-            let (shared, webhook) = (Arc::clone(&self.shared), Arc::clone(&self.webhook));
+            let shared = Arc::clone(&self.shared);
+            let webhook = Arc::clone(&self.webhook);
             let max_bytes = self.backoff.max_bytes(Instant::now());
             let sending = turn::take(shared, self.client.clone(), webhook, open, max_bytes);
             self.in_flight.push(self.shared.tasks.spawn("post a webhook", sending));
@@ -150,7 +153,8 @@ impl Sender {
         if self.unsent.is_empty() && self.has_more {
             let (page, has_more) = self.shared.outboxes.after(&self.outbox, self.last_read).await?;
             self.last_read = page.last().map_or(self.last_read, |last| last.number);
-            (self.unsent, self.has_more) = (page.into(), has_more);
+            self.unsent = page.into();
+            self.has_more = has_more;
         }
         while (!self.backoff.is_open() || self.unsent.is_empty())
             && let Some(&(due, turn)) = self.retries.first()
@@ -193,7 +197,8 @@ impl Sender {
     async fn settle(&mut self, ended: Ended) {
         let Ended { mut open, bytes, posted, has_only_notices } = ended;
         let Posted { attempt, retry_after } = posted;
-        let (now, turn) = (Instant::now(), open.turn);
+        let now = Instant::now();
+        let turn = open.turn;
         if attempt.succeeded {
             if self.backoff.is_open() {
                 self.retry_all_now();

@@ -150,7 +150,8 @@ impl Senders {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (tasks, wake) = (&self.shared.tasks, Arc::new(Notify::new()));
+        let tasks = &self.shared.tasks;
+        let wake = Arc::new(Notify::new());
         let stop = tasks.shutdown().child();
         let handle = tasks.spawn("send webhooks", run(Arc::clone(&wake), stop.clone()));
         self.senders.insert(id, (Task { stop, handle }, wake));

@@ -109,7 +109,8 @@ mod tests {
     fn each_attempt_for_mailgun_has_a_new_token_that_the_secrets_text_signs() {
         let attempt =
             || serde_json::from_slice::<Value>(&signed(WebhookFormat::Mailgun).body).unwrap();
-        let (first, second) = (attempt(), attempt());
+        let first = attempt();
+        let second = attempt();
         assert_ne!(first["signature"]["token"], second["signature"]["token"]);
         let token = first["signature"]["token"].as_str().unwrap();
         assert_eq!((token.len(), first["event-data"].to_string()), (50, "[1]".to_owned()));

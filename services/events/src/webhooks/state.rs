@@ -120,7 +120,8 @@ impl Shared {
 
     /// Records the event first, so that no webhook is off without one. A repeated event has the same id.
     async fn disable(&self, webhook: &StoredWebhook, reason: &str) {
-        let (now, enabled_at) = (self.clock.now(), webhook.enabled_at());
+        let now = self.clock.now();
+        let enabled_at = webhook.enabled_at();
         let checkpoint = self.outboxes.checkpoint().await.unwrap_or_default();
         let checkpoint = WebhookCheckpoint::decode(checkpoint).unwrap_or_default();
         let event = Event {

@@ -26,7 +26,8 @@ pub(super) async fn answer(
     let running = Arc::<Mutex<HashSet<String>>>::default();
     let mut tests = std::pin::pin!(tests);
     while let Some(test) = tests.next().await {
-        let (settings, running) = (Arc::clone(&settings), Arc::clone(&running));
+        let settings = Arc::clone(&settings);
+        let running = Arc::clone(&running);
         tasks.spawn("test a webhook", async move {
             let attempt = run(&test, &settings, &running).await;
             let attempt = attempt.unwrap_or_else(|error| WebhookAttempt {
@@ -43,7 +44,8 @@ async fn run(
     settings: &Arc<ClientSettings>,
     running: &Mutex<HashSet<String>>,
 ) -> anyhow::Result<WebhookAttempt> {
-    let (webhook, client) = (StoredWebhook::decode(test.payload.clone())?, Client::new(settings)?);
+    let webhook = StoredWebhook::decode(test.payload.clone())?;
+    let client = Client::new(settings)?;
     begin(&mut running.lock(), &webhook)?;
     let posted = client.post(&webhook, &body::test_request(&webhook, settings.clock.now())).await;
     running.lock().remove(&webhook.key());

@@ -53,7 +53,8 @@ pub(super) async fn add(
     }
     let deadline = Instant::now() + TIME;
     for minutes in PERIODS {
-        let (since, mut tallies) = (now - Duration::from_secs(minutes * 60), Tallies::new());
+        let since = now - Duration::from_secs(minutes * 60);
+        let mut tallies = Tallies::new();
         for result in &listed {
             tallies
                 .entry(result.tenant.clone())

@@ -72,7 +72,8 @@ async fn ask<'a>(
     family: Family,
     entries: BTreeSet<String>,
 ) -> Answers<'a> {
-    let (mut problem, mut found) = (test(dns, list, family).await, HashMap::new());
+    let mut problem = test(dns, list, family).await;
+    let mut found = HashMap::new();
     if problem.is_none() && !entries.is_empty() {
         let answers = stream::iter(entries).map(|entry| look_up(dns, list, entry));
         let answers = answers.buffer_unordered(CONCURRENCY);

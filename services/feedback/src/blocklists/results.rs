@@ -113,7 +113,8 @@ pub(super) fn judge(
 ) -> Vec<BlocklistResult> {
     let has_address_list = answers.iter().any(|answers| answers.family != Family::Domain);
     let judge = |Target { mut result, family, entries }: Target| {
-        let (before, mut is_covered) = (earlier.listings(&result), false);
+        let before = earlier.listings(&result);
+        let mut is_covered = false;
         for answers in answers.iter().filter(|answers| Some(answers.family) == family) {
             let before = before.iter().find(|listing| listing.list == answers.list.name);
             add(&mut result, answers.list, answers.about(&entries), before, now);
@@ -204,8 +205,9 @@ fn fit(status: &mut BlocklistStatus) -> bool {
     for result in status.sources.iter_mut().chain(&mut status.domains) {
         result.unknown.truncate(1);
         for listing in &mut result.listings {
-            let (list, since, confirmed_at) =
-                (listing.list.clone(), listing.since, listing.confirmed_at);
+            let list = listing.list.clone();
+            let since = listing.since;
+            let confirmed_at = listing.confirmed_at;
             *listing = Listing { list, since, confirmed_at, ..Listing::default() };
         }
     }

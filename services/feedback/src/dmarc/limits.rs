@@ -35,7 +35,8 @@ impl Limits {
 
     /// Counts a recipient of `client`. Returns whether it is within the client's rate.
     pub(super) fn admit(&self, client: IpAddr) -> bool {
-        let (network, mut clients) = (client_network(client), self.clients.lock());
+        let network = client_network(client);
+        let mut clients = self.clients.lock();
         if clients.0.elapsed() >= WINDOW || clients.1.len() > MAX_CLIENTS {
             *clients = (Instant::now(), HashMap::new());
         }

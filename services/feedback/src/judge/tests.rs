@@ -193,7 +193,9 @@ fn unsubscribing_by_mail_applies_to_the_list_of_the_message() {
 #[test]
 fn a_link_is_found_however_the_mail_is_written() {
     let link = link("weekly-offers");
-    let (a, b, c) = (&link[..40], &link[40..80], &link[80..]);
+    let a = &link[..40];
+    let b = &link[40..80];
+    let c = &link[80..];
     let base64 = data_encoding::BASE64.encode(link.as_bytes());
     for mail in [
         format!("Subject:\n =?utf-8?q?{a}?=\n =?utf-8?q?{b}?=\n =?utf-8?q?{c}?=\n\nstop\n"),

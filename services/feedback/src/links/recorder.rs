@@ -102,7 +102,8 @@ impl Recorder {
 
     /// Starts to record `request` in the background, if `token` is valid.
     pub(super) fn start(self: &Arc<Self>, token: &str, request: Request) {
-        let (kind, now) = (request.kind().as_str(), self.clock.now());
+        let kind = request.kind().as_str();
+        let now = self.clock.now();
         let Some(token) = self.check(token, &request.link.mail, now) else {
             return self.outcomes.add(1, &[kind, "ignored"]);
         };
@@ -155,7 +156,9 @@ impl Recorder {
         request: Request,
         at: Timestamp,
     ) -> anyhow::Result<&'static str> {
-        let (job, kind, mail) = (token.job(), request.kind(), &request.link.mail);
+        let job = token.job();
+        let kind = request.kind();
+        let mail = &request.link.mail;
         let links_clicked = self.links_clicked(job, &request.link, at).await?;
         let known = earlier_event(&self.history, &mail.tenant, job).await?;
         let logged = if known.as_ref().is_some_and(is_delivery) {
@@ -213,7 +216,8 @@ impl Recorder {
         let Some(target) = &link.target else {
             return Ok(0);
         };
-        let (link, window) = (MessageId::derived(&[target.as_bytes()]), self.rules.window());
+        let link = MessageId::derived(&[target.as_bytes()]);
+        let window = self.rules.window();
         self.history.note_click(job, link.as_bytes(), at).await?;
         sleep(window).await;
         Ok(self.history.links_clicked(job, at, window).await?)

@@ -66,7 +66,8 @@ impl Connections {
 
     /// Counts a new connection, and replaces another if the port is full.
     pub(crate) fn admit(&self, address: IpAddr) -> Admission {
-        let (client, mut open) = (client_network(address), self.open.lock());
+        let client = client_network(address);
+        let mut open = self.open.lock();
         if open.clients.get(&client).map_or(0, HashMap::len) >= self.max / CLIENT_SHARE {
             return Admission::Refused;
         }
@@ -74,7 +75,8 @@ impl Connections {
         if is_full {
             open.make_room();
         }
-        let (id, replaced) = (open.tick(), Shutdown::default());
+        let id = open.tick();
+        let replaced = Shutdown::default();
         let entry = Entry { last_progress: id, replaced: replaced.clone() };
         open.clients.entry(client).or_default().insert(id, entry);
         let connection = Connection { open: Arc::clone(&self.open), client, id, replaced };

@@ -12,7 +12,8 @@ use rustls::crypto::aws_lc_rs;
 pub(crate) fn self_signed(host: &Domain) -> anyhow::Result<Arc<ServerConfig>> {
     let made = rcgen::generate_simple_self_signed([host.to_string()]);
     let made = made.context("make a certificate")?;
-    let (certificate, key) = (made.cert.der().clone(), made.signing_key.into());
+    let certificate = made.cert.der().clone();
+    let key = made.signing_key.into();
     let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .context("choose TLS versions")?

@@ -25,7 +25,8 @@ impl FailureNotes {
         };
         // The server of this hop accepted the message. The bounce mail must not name it as the one that refused.
         event.hop = None;
-        let (message, id) = (event.message_id, event.id());
+        let message = event.message_id;
+        let id = event.id();
         let original = reports::read(report).original.to_crlf();
         let Some(failure) = Failure::new(event, original.as_bytes(), &self.host) else {
             return Ok(());

@@ -52,7 +52,8 @@ impl Repeats {
     /// Claims what was `found` for the report with this id and time.
     pub(crate) async fn claim(&self, found: &Finding, report: &str, at: Timestamp) -> Novelty {
         // A message has the same id each time it is sent, so add the time.
-        let (job, owner) = (found.token.job(), format!("{report}:{}", at.as_nanosecond()));
+        let job = found.token.job();
+        let owner = format!("{report}:{}", at.as_nanosecond());
         let is_first = || self.take(job, found.kind.as_str(), &owner, self.max_age);
         let is_new = match found.kind {
             EventKind::Bounced => self.take(job, bounce(found), &owner, self.max_age).await,
@@ -70,7 +71,8 @@ impl Repeats {
 
     /// Claims the interval of `at`, and one of the unsubscriptions of its day.
     async fn take_unsubscription(&self, found: &Finding, owner: &str, at: Timestamp) -> bool {
-        let (job, second) = (found.token.job(), at.as_second());
+        let job = found.token.job();
+        let second = at.as_second();
         let scope = if found.list.is_some() { "list" } else { "bulk" };
         let interval = format!("{scope}:{}", second / UNSUBSCRIBE_INTERVAL_SECONDS);
         if !self.take(job, &interval, owner, INTERVAL_TTL).await {

@@ -90,7 +90,8 @@ mod tests {
     #[test]
     fn a_list_name_cannot_add_markup() {
         let html = |list: &str| {
-            let (sender, list) = (Some("shop.example".into()), Some(list.into()));
+            let sender = Some("shop.example".into());
+            let list = Some(list.into());
             Subscription { sender, list }.html()
         };
         assert_eq!(
@@ -102,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_link_without_a_list_covers_all_bulk_mail() {
-        let (sender, list) = (None, None);
+        let sender = None;
+        let list = None;
         assert_eq!(
             Subscription { sender, list }.html(),
             "newsletters and other bulk email from this sender"

@@ -39,8 +39,10 @@ impl SubmissionAgent {
         origin: Origin,
         memory: Option<Permit>,
     ) -> Result<SubmitResponse, Refusal> {
-        let (acceptor, tenant) = (Arc::clone(&self.acceptor), tenant.clone());
-        let (tally, key) = (Arc::clone(&self.tally), self.key.clone());
+        let acceptor = Arc::clone(&self.acceptor);
+        let tenant = tenant.clone();
+        let tally = Arc::clone(&self.tally);
+        let key = self.key.clone();
         let span = self.traces.begin("submit", self.traceparent.as_deref());
         if let Some(span) = &span {
             span.set("postrider.tenant", tenant.to_string());
@@ -49,7 +51,8 @@ impl SubmissionAgent {
         let accepting = async move {
             let _permit = memory;
             default_recipients(&mut request);
-            let (mut submission, is_dry_run) = (tally.begin(&request), request.dry_run);
+            let mut submission = tally.begin(&request);
+            let is_dry_run = request.dry_run;
             let answer = acceptor.accept(&tenant, request, origin, key, &mut submission).await;
             if !is_dry_run {
                 tally.end(&submission, &tenant, &answer);

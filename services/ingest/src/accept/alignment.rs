@@ -55,7 +55,8 @@ impl Claims {
 
     /// Whether another tenant has a stronger claim to `name` than `tenant`, by that domain or one above it.
     fn is_another_tenants(&self, tenant: &Tenant, name: &Domain) -> bool {
-        let (mut own, mut others) = (None, None);
+        let mut own = None;
+        let mut others = None;
         for (owner, claim) in name.ancestors().filter_map(|name| self.0.get(&name)).flatten() {
             let strongest = if owner == tenant { &mut own } else { &mut others };
             *strongest = Some(*claim).max(*strongest);
@@ -191,7 +192,8 @@ mod tests {
         let mut claims = Claims::default();
         for text in domains {
             let words: Vec<&str> = text.split(' ').collect();
-            let (tenant, name) = (words[0].parse().unwrap(), words[1].parse().unwrap());
+            let tenant = words[0].parse().unwrap();
+            let name = words[1].parse().unwrap();
             claims.add(&SendingDomain {
                 state: if words[2] == "pending" {
                     DomainState::Pending

@@ -32,7 +32,9 @@ pub(crate) fn check_bounds(request: &SubmitRequest, config: &Config) -> Result<(
     check(field, recipients, config.max_recipients, "split the call");
     check("tags", request.tags.len(), TAGS_LIMIT, "remove some");
     if let Some(Content::Parts(parts)) = &request.content {
-        let (to, cc, few) = (parts.to.len(), parts.cc.len(), "show fewer addresses");
+        let to = parts.to.len();
+        let cc = parts.cc.len();
+        let few = "show fewer addresses";
         check("parts.to", to, SHOWN_ADDRESSES_LIMIT, few);
         check("parts.cc", cc, SHOWN_ADDRESSES_LIMIT, few);
         check("parts.reply_to", parts.reply_to.len(), REPLY_TO_LIMIT, few);

@@ -178,7 +178,8 @@ impl Draft {
     /// Replaces the content by one with tracked links.
     pub(crate) fn set_tracked(&mut self, content: Bytes) {
         Arc::make_mut(&mut self.summary).size = content.len() as u64;
-        (self.content, self.is_tracked) = (content, true);
+        self.content = content;
+        self.is_tracked = true;
     }
 
     /// The id of a recipient's job. The first derives from the message id (ADR 12). The others

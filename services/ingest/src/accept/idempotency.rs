@@ -69,14 +69,16 @@ impl Idempotency {
 
     /// The id of a recipient's job, the same on every call with this key and request.
     pub(crate) fn job_id(&self, tenant: &Tenant, recipient: &Address) -> JobId {
-        let (day, recipient) = (self.used.day.to_be_bytes(), recipient.to_string());
+        let day = self.used.day.to_be_bytes();
+        let recipient = recipient.to_string();
         let [tenant, key, request, day] = self.parts(tenant, &day);
         JobId::derived(&[tenant, key, request, day, recipient.as_bytes()])
     }
 
     /// The values that identify a message (ADR 12).
     fn parts<'a>(&'a self, tenant: &'a Tenant, day: &'a [u8]) -> [&'a [u8]; 4] {
-        let (key, request) = (self.text.as_bytes(), &self.used.fingerprint[..]);
+        let key = self.text.as_bytes();
+        let request = &self.used.fingerprint[..];
         [tenant.as_str().as_bytes(), key, request, day]
     }
 }
@@ -203,7 +205,8 @@ mod tests {
 
     #[test]
     fn the_same_key_gives_new_ids_for_another_day_or_request() {
-        let (tenant, ann) = ("acme".parse().unwrap(), "ann@gmail.example".parse().unwrap());
+        let tenant = "acme".parse().unwrap();
+        let ann = "ann@gmail.example".parse().unwrap();
         let ids = |subject, day| {
             let request = request(subject, [("x", "1"), ("y", "2")]);
             let key = Idempotency::of(&request, day, &mut Violations::default()).unwrap();

@@ -53,7 +53,8 @@ impl ContentKeeper {
             wake,
             outcomes: metrics.counter(&KEPT_CONTENT),
         };
-        let (pending, outcomes) = (Arc::clone(&keeper.pending), keeper.outcomes.clone());
+        let pending = Arc::clone(&keeper.pending);
+        let outcomes = keeper.outcomes.clone();
         tasks.spawn_vital("keep content", async move {
             while woken.recv().await.is_some() {
                 tokio::time::sleep(LINGER).await;
@@ -175,7 +176,8 @@ mod tests {
 
     #[test]
     fn one_tenant_cannot_take_all_memory() {
-        let (acme, globex) = ("acme".parse().unwrap(), "globex".parse().unwrap());
+        let acme = "acme".parse().unwrap();
+        let globex = "globex".parse().unwrap();
         let mut pending = Pending::default();
         let taken = (0..1000).filter(|_| pending.add(&acme, vec![0; 64 << 10]));
         assert_eq!(taken.count(), MAX_TENANT_BYTES / (64 << 10));

@@ -66,7 +66,8 @@ impl Acceptor {
 
     /// `None` if the content stays as it is.
     async fn rewrite_content(&self, draft: &mut Draft, mut rewriter: Rewriter) -> Option<()> {
-        let (content, word) = (draft.content.clone(), PLACEHOLDER.as_bytes());
+        let content = draft.content.clone();
+        let word = PLACEHOLDER.as_bytes();
         let rewrite =
             move || rewrite_html(&content, word, |html, charset| rewriter.rewrite(html, charset));
         let content = self.rewrite(draft, rewrite).await??;
@@ -76,7 +77,8 @@ impl Acceptor {
     /// Like [`Self::rewrite_content`], for a message with personalizations.
     async fn rewrite_template(&self, draft: &mut Draft, rewriter: Rewriter) -> Option<()> {
         let personal = draft.personal.as_ref()?;
-        let (source, added) = (personal.source(), personal.most_added_bytes());
+        let source = personal.source();
+        let added = personal.most_added_bytes();
         let template = self.rewrite(draft, move || source.template(Some(rewriter))).await?;
         let fits = self.may_have(template.size + template.link_bytes + added);
         (template.is_tracked && fits).then(|| draft.set_template(template))

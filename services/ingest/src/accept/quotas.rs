@@ -294,7 +294,8 @@ fn check_message(quotas: &Quotas, recipients: u64, size: u64) -> Result<(), Refu
 }
 
 fn too_fast(quotas: &Quotas, wait: Duration) -> Refusal {
-    let (limit, wait) = (quotas.messages_per_second.unwrap_or_default(), wait.max(MIN_RETRY_HINT));
+    let limit = quotas.messages_per_second.unwrap_or_default();
+    let wait = wait.max(MIN_RETRY_HINT);
     let problem = format!(
         "the tenant's quota messages_per_second of {limit} is used up, and nothing was queued; it is free again in {:.1} s",
         wait.as_secs_f64()
@@ -340,9 +341,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_message_with_many_recipients_delays_later_messages() {
         let quotas = Quotas { messages_per_second: Some(10), ..Quotas::default() };
-        let (mut usage, now) = (DailyUsage::default(), Instant::now());
+        let mut usage = DailyUsage::default();
+        let now = Instant::now();
         assert_eq!(granted(&mut usage, &quotas, &[5, 1], now), [true, false]);
-        let (next, after) = (now + SECOND, now + 2 * SECOND);
+        let next = now + SECOND;
+        let after = now + 2 * SECOND;
         assert_eq!(granted(&mut usage, &quotas, &[50], next), [true]);
         assert_eq!(granted(&mut usage, &quotas, &[1], after), [false]);
         let paid = next + 10 * SECOND;

@@ -258,14 +258,16 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, reporter: &Reporter) 
 /// stream. Scans all whenever the storage has been full or unwritable, and once a day.
 pub(crate) async fn republish_overdue(publisher: Publisher, readiness: Readiness) {
     // A schedule that has only just failed to fire is not overdue yet, so scan twice.
-    let (mut extent, mut scans_left) = (Extent::Beginning, 2);
+    let mut extent = Extent::Beginning;
+    let mut scans_left = 2;
     loop {
         let mut pause = REPUBLISH_DELAY;
         while scans_left > 0 {
             // Also scan while the storage is nearly full: overdue schedules may be the cause.
             readiness.wait_for(&[State::Ready, State::FullForBulk, State::Full]).await;
             tokio::time::sleep(pause).await;
-            let (is_full, began) = (readiness.get() == State::Full, Instant::now());
+            let is_full = readiness.get() == State::Full;
+            let began = Instant::now();
             if is_full {
                 extent = Extent::Whole;
             }
@@ -283,7 +285,8 @@ pub(crate) async fn republish_overdue(publisher: Publisher, readiness: Readiness
         }
         let full = readiness.wait_for(&[State::Full, State::Unwritable]);
         let was_full = tokio::time::timeout(WHOLE_SCAN_INTERVAL, full).await.is_ok();
-        (extent, scans_left) = (Extent::Whole, if was_full { 2 } else { 1 });
+        extent = Extent::Whole;
+        scans_left = if was_full { 2 } else { 1 };
     }
 }
 

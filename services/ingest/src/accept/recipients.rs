@@ -66,7 +66,8 @@ impl RequestedRecipients {
         violations: &mut Violations,
     ) {
         let all = std::mem::take(addresses);
-        let (mut kept, mut problems) = (HashMap::new(), Vec::new());
+        let mut kept = HashMap::new();
+        let mut problems = Vec::new();
         for (index, requested) in self.all.iter_mut().enumerate() {
             let RequestedRecipient::Address(at) = requested else { continue };
             let address = &all[*at];
@@ -146,8 +147,10 @@ pub(crate) fn recipients(
     let read: Vec<Result<Address, AddressError>> = texts.iter().enumerate().map(parse).collect();
     let has_addresses = read.iter().any(Result::is_ok);
     let mut addresses = Vec::with_capacity(texts.len());
-    let (mut known, mut originals) = (HashMap::with_capacity(texts.len()), HashMap::new());
-    let (mut requested, mut detail_bytes) = (Vec::with_capacity(texts.len()), 0);
+    let mut known = HashMap::with_capacity(texts.len());
+    let mut originals = HashMap::new();
+    let mut requested = Vec::with_capacity(texts.len());
+    let mut detail_bytes = 0;
     for (index, (text, read)) in texts.iter().zip(read).enumerate() {
         requested.push(match read {
             Ok(address) => {

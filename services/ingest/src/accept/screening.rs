@@ -82,7 +82,8 @@ impl Acceptor {
 
     /// Reads the job's timeline, which outlasts the queue's deduplication window.
     async fn earlier(&self, draft: &Draft, to: &Address, logged: &Logged) -> Earlier {
-        let (mut earlier, job) = (Earlier::default(), draft.job_id(to));
+        let mut earlier = Earlier::default();
+        let job = draft.job_id(to);
         let timeline = match self.history.job(&draft.tenant, job).await {
             Ok(Some(timeline)) => timeline,
             // With a log, an idempotency key outlasts the timelines (ADR 77).

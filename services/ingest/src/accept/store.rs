@@ -91,7 +91,8 @@ impl Acceptor {
         earlier: EarlierCall,
         copies: &Copies<'_>,
     ) -> Result<(), QueueError> {
-        let (publisher, to) = (&self.publisher, job.destination());
+        let publisher = &self.publisher;
+        let to = job.destination();
         let lane = self.lanes.regular_lane(job);
         let stream = lane.stream(job.class, Stage::Deferred);
         let _permit = copies.acquire(size(job), stream).await;
@@ -122,8 +123,10 @@ impl Acceptor {
             self.make_ready_detached(job);
             return Ok(());
         }
-        let (class, to) = (job.class, job.destination());
-        let (publisher, payload) = (&self.publisher, Bytes::from(api::encode_job(job)));
+        let class = job.class;
+        let to = job.destination();
+        let publisher = &self.publisher;
+        let payload = Bytes::from(api::encode_job(job));
         // An earlier call may have put the job into an overflow lane, so this can create a
         // duplicate. Workers check the completion record before they send a repeated job or one
         // from an overflow lane.
@@ -138,8 +141,11 @@ impl Acceptor {
     /// Sabotage: publishes the job in the background and ignores the result.
     #[allow(clippy::disallowed_methods, reason = "sabotage: a detached task")]
     fn make_ready_detached(&self, job: &Job) {
-        let (publisher, lane) = (self.publisher.clone(), self.lanes.choose(job).clone());
-        let (class, to, id) = (job.class, job.destination().clone(), job.id);
+        let publisher = self.publisher.clone();
+        let lane = self.lanes.choose(job).clone();
+        let class = job.class;
+        let to = job.destination().clone();
+        let id = job.id;
         let payload = api::encode_job(job).into();
         tokio::spawn(async move { publisher.ready(&lane, class, &to, id, payload).await });
     }

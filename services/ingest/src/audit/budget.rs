@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_flood_is_counted_and_hides_nothing_else() {
-        let (mut budgets, now) = (Budgets::default(), Instant::now());
+        let mut budgets = Budgets::default();
+        let now = Instant::now();
         let mut listed = |tenant: &str, kind, calls, now| {
             let entry = AuditEntry { tenant: tenant.into(), ..AuditEntry::default() };
             (0..calls).filter_map(|_| budgets.admit(entry.clone(), kind, now)).count()
@@ -120,7 +121,8 @@ mod tests {
 
     #[test]
     fn a_stolen_key_can_neither_hide_nor_prevent_its_revocation() {
-        let (mut budgets, now) = (Budgets::default(), Instant::now());
+        let mut budgets = Budgets::default();
+        let now = Instant::now();
         let owner = ApiKey::configured("acme".parse().unwrap(), [1; 32]);
         let mut stolen = ApiKey::configured("acme".parse().unwrap(), [2; 32]);
         stolen.scopes.remove(&Scope::Keys);

@@ -109,8 +109,8 @@ fn status(last: &Failure, recipients: &[FailedRecipient<'_>]) -> String {
 
 /// Builds a part with unchanged lines, or as quoted-printable if they are too long or not ASCII.
 fn verbatim(media_type: &str, lines: &[u8]) -> SinglePart {
-    let (seven_bit, quoted) =
-        (ContentTransferEncoding::SevenBit, ContentTransferEncoding::QuotedPrintable);
+    let seven_bit = ContentTransferEncoding::SevenBit;
+    let quoted = ContentTransferEncoding::QuotedPrintable;
     let plain = || Body::dangerous_pre_encoded(lines.to_vec(), seven_bit);
     let mut each = lines.split(|byte| *byte == b'\n');
     let body = if lines.is_ascii() && each.all(|line| line.len() <= LINE_LIMIT) {

@@ -122,12 +122,14 @@ impl Acme {
 
     /// Keeps the certificates of the `wanted` names valid, for ever.
     async fn keep(self: Arc<Self>, wanted: fn(&Self) -> Arc<Names>) {
-        let (mut setbacks, mut budget) = (BTreeMap::<String, Setback>::new(), Budget::default());
+        let mut setbacks = BTreeMap::<String, Setback>::new();
+        let mut budget = Budget::default();
         let reporter = self.problems.reporter();
         loop {
             let names = wanted(&self);
             setbacks.retain(|name, _| names.contains_key(name));
-            let (mut round, mut in_turn) = (Round::default(), Vec::from_iter(names.iter()));
+            let mut round = Round::default();
+            let mut in_turn = Vec::from_iter(names.iter());
             // A tenant's time may not be enough for all its names, so those that have waited longest go first.
             in_turn.sort_by_key(|(name, _)| setbacks.get(name.as_str()).map(|it| it.next_try));
             for (name, tenant) in in_turn {
@@ -136,7 +138,8 @@ impl Acme {
                 if must_wait || !is_due || !round.has_time_for(tenant.as_ref()) {
                     continue;
                 }
-                let (earlier, began) = (setbacks.remove(name), Instant::now());
+                let earlier = setbacks.remove(name);
+                let began = Instant::now();
                 if let Err(obstacle) = self.obtain(name, tenant.as_ref(), &mut budget).await {
                     log(name, tenant.as_ref(), &obstacle, earlier.as_ref());
                     setbacks.insert(name.clone(), Setback::after(earlier, obstacle));
@@ -207,7 +210,8 @@ impl Acme {
         let account = order::account(&self.deps.authority, self.account_key().await?).await?;
         let pair = order::certificate(&account, name, issued).await?;
         let leaf = Leaf::read(&pair.chain, pair.key.as_bytes())?;
-        let (renew_at, expires_at) = (leaf.renew_at, leaf.expires_at);
+        let renew_at = leaf.renew_at;
+        let expires_at = leaf.expires_at;
         issued.leaves.write().insert(name.to_owned(), leaf);
         tracing::info!(name, %expires_at, "certificate issued");
         if let Err(error) = self.store(name, pair).await {
@@ -260,7 +264,8 @@ impl Acme {
 
     /// The names that are not wanted, and whose certificates have expired or are too many.
     fn former_names(&self) -> BTreeSet<String> {
-        let (hosts, now) = (self.tracking_hosts.get(), self.deps.clock.now());
+        let hosts = self.tracking_hosts.get();
+        let now = self.deps.clock.now();
         let is_wanted =
             |name: &String| self.own_names.contains_key(name) || hosts.contains_key(name);
         let leaves = self.deps.certificate.issued.leaves.read();

@@ -82,7 +82,8 @@ impl Leaf {
         let (_, first) = x509_parser::parse_x509_certificate(first)
             .map_err(|error| anyhow!("the certificate cannot be read: {error}"))?;
         let validity = first.validity();
-        let (start, end) = (validity.not_before.timestamp(), validity.not_after.timestamp());
+        let start = validity.not_before.timestamp();
+        let end = validity.not_after.timestamp();
         let key = PrivateKeyDer::from_pem_slice(key).context("read the private key")?;
         let key = CertifiedKey::from_der(chain.clone(), key, &aws_lc_rs::default_provider())?;
         Ok(Self {

@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_tracking_host_is_no_problem_only_while_it_waits_for_its_first_record() {
-        let (tenant, end) = ("acme".parse::<Tenant>().unwrap(), Some(Timestamp::UNIX_EPOCH));
+        let tenant = "acme".parse::<Tenant>().unwrap();
+        let end = Some(Timestamp::UNIX_EPOCH);
         let is_problem = |obstacle: Obstacle, end| obstacle.explain(Some(&tenant), end).is_some();
         assert!(!is_problem(Obstacle::NoRecord, None));
         assert!(is_problem(Obstacle::NoRecord, end));
@@ -132,7 +133,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn failed_orders_wait_longer_each_time() {
-        let (mut setback, mut minutes) = (None, Vec::new());
+        let mut setback = None;
+        let mut minutes = Vec::new();
         for _ in 0..9 {
             let next = Setback::after(setback, Obstacle::Failed(anyhow::anyhow!("no")));
             minutes.push((next.next_try - Instant::now()).as_secs() / 60);

@@ -50,7 +50,9 @@ pub(crate) fn compose(
     let own_fields = own_fields(&parts.headers, violations);
     let shown = Shown::by(parts);
     let content = content(parts, &shown, violations);
-    let (from, subject, content) = (from?, subject?, content?);
+    let from = from?;
+    let subject = subject?;
+    let content = content?;
 
     let address = from.address.clone();
     let has_id = fields(own_fields.as_bytes()).any(|field| is(field, "Message-ID"));

@@ -128,7 +128,8 @@ fn set<T: Default + PartialEq>(option: &mut T, value: T) -> Result<(), String> {
 fn read_tags(text: &str, request: &mut SubmitRequest) -> Result<(), String> {
     for tag in text.split(',').map(str::trim).filter(|tag| !tag.is_empty()) {
         let (name, value) = tag.split_once('=').unwrap_or((tag, ""));
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         let after_semicolon = value.split_once(';');
         if after_semicolon.is_some_and(|(_, rest)| rest.contains('=')) {
             return Err("has a semicolon between tags; separate them by commas".to_owned());
@@ -172,7 +173,8 @@ mod tests {
     fn options(header: &str, request: &SubmitRequest) -> Result<SubmitRequest, String> {
         let field = |field| {
             let (name, value) = str::from_utf8(field).unwrap().split_once(':').unwrap();
-            let (name, value) = (name.into(), value.into());
+            let name = name.into();
+            let value = value.into();
             HeaderField { name, value }
         };
         let parts = MessageParts {

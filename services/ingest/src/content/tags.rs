@@ -26,7 +26,8 @@ pub(crate) fn check_tags(field: &str, tags: &Tags, violations: &mut Violations) 
         violations.add(format!("{field}[{name:.64}]"), rule);
     }
     if !fit(tags) {
-        let (count, bytes) = (tags.len(), size(tags));
+        let count = tags.len();
+        let bytes = size(tags);
         let problem = format!(
             "has {count} entries with {bytes} bytes, and may have {TAGS_LIMIT} with {TAG_BYTES_LIMIT}; remove some"
         );

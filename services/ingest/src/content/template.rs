@@ -90,7 +90,8 @@ impl Cutter<'_> {
             return None;
         }
         self.template.is_tracked |= !edits.is_empty();
-        let (mut out, mut copied) = (TextWithBlanks::default(), 0);
+        let mut out = TextWithBlanks::default();
+        let mut copied = 0;
         for (place, edit) in edits {
             self.copy(part, &found, copied..place.start, &mut out);
             copied = place.end;
@@ -134,7 +135,8 @@ impl Cutter<'_> {
     ) -> Vec<Content> {
         let text = |place: Range<usize>| Content::Text(Bytes::copy_from_slice(&part.text[place]));
         let before = |at: usize| found.partition_point(|(found, _)| found.start < at);
-        let (mut pieces, mut copied) = (Vec::new(), place.start);
+        let mut pieces = Vec::new();
+        let mut copied = place.start;
         for (at, placeholder) in &found[before(place.start)..before(place.end)] {
             pieces.extend([text(copied..at.start), self.value(placeholder, part)]);
             copied = at.end;

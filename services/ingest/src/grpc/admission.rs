@@ -185,7 +185,8 @@ impl Admission {
         peer: &Arc<Peer>,
     ) -> Result<(Request, CallGuard, Option<KeyInvalidated>), Status> {
         let path = request.uri().path();
-        let (method, who) = (Method::of(path), calls::find(path).map(|call| &call.who));
+        let method = Method::of(path);
+        let who = calls::find(path).map(|call| &call.who);
         let is_private = path.starts_with(PRIVATE) && who != Some(&Who::Public);
         let is_for_admins = is_private && who.is_none_or(|who| who.includes_admins());
         let is_admin = is_for_admins && self.keys.is_admin(request.headers());

@@ -254,8 +254,10 @@ pub(crate) async fn serve(port: Port, proxies: &[IpNet], memory: usize, tasks: &
             tracing::debug!("connection refused, there are too many");
             continue;
         };
-        let (connections, routes) = (Arc::clone(&connections), routes.clone());
-        let (encryption, shutdown) = (encryption.clone(), tasks.shutdown().clone());
+        let connections = Arc::clone(&connections);
+        let routes = routes.clone();
+        let encryption = encryption.clone();
+        let shutdown = tasks.shutdown().clone();
         let proxies = Arc::clone(&proxies);
         tasks.spawn("connection", async move {
             let accepted = tokio::select! {
@@ -386,8 +388,8 @@ mod tests {
     fn unauthenticated_connections_are_evicted_first() {
         let connections = Connections::new(3);
         let idle = enter(&connections, 0, "acme");
-        let (first, second) =
-            (connections.enter(1, CLIENT).unwrap(), connections.enter(2, CLIENT).unwrap());
+        let first = connections.enter(1, CLIENT).unwrap();
+        let second = connections.enter(2, CLIENT).unwrap();
         enter(&connections, 3, "acme");
         assert!(first.end.is_requested() && !second.end.is_requested());
         enter(&connections, 4, "acme");

@@ -162,7 +162,8 @@ fn stream_answers(
     messages
         .enumerate()
         .map(move |(index, (message, memory))| {
-            let (agent, tenant) = (agent.clone(), tenant.clone());
+            let agent = agent.clone();
+            let tenant = tenant.clone();
             let SubmitStreamRequest { reference, message } = message;
             let message = message.unwrap_or_default();
             let turn = order.turn(&message.idempotency_key);
@@ -194,7 +195,8 @@ fn final_status(
 /// Checks the size of the batch and of its answer. A client that cannot read the answer would send
 /// the whole batch again.
 fn check_batch(messages: &[SubmitRequest]) -> Result<(), Refusal> {
-    let (mut violations, count) = (Violations::default(), messages.len());
+    let mut violations = Violations::default();
+    let count = messages.len();
     if count == 0 {
         violations.add("messages", "is empty; give at least one message");
     }

@@ -175,7 +175,8 @@ mod tests {
     #[test]
     fn a_flood_of_heads_from_many_networks_evicts_its_own() {
         let memory = Unproven::for_heads(100 * REQUEST_OVERHEAD);
-        let (uri, headers) = (Uri::from_static("/"), HeaderMap::new());
+        let uri = Uri::from_static("/");
+        let headers = HeaderMap::new();
         let head = |from: u8| memory.hold_head(client(from), &uri, &headers);
         let slow = head(0);
         let flood = Vec::from_iter((1..=20).cycle().take(1000).map(head));

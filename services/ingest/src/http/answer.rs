@@ -30,7 +30,8 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 
 /// Converts the `answer` of a call to `endpoint`. An error before the first byte becomes the HTTP status.
 pub(super) async fn to_json(endpoint: &Endpoint, answer: Response) -> Result<Response, Status> {
-    let (answers, kind) = (Answers::of(answer)?, endpoint.call.output());
+    let answers = Answers::of(answer)?;
+    let kind = endpoint.call.output();
     let (content_type, body) = match endpoint.exchange {
         Exchange::Objects => (JSON, object(answers, &kind).await?),
         Exchange::Lines => (LINES, lines(answers, kind).await?),
@@ -162,7 +163,8 @@ fn split_off(
     mut message: Bytes,
     number: Option<u32>,
 ) -> Result<(Vec<Bytes>, Vec<u8>), prost::DecodeError> {
-    let (mut items, mut rest) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut rest = Vec::new();
     while !message.is_empty() {
         let mut after = &message[..];
         let (found, wire_type) = decode_key(&mut after)?;

@@ -65,13 +65,16 @@ async fn to_grpc(
     mut head: Parts,
     mut body: Body,
 ) -> Result<(Arc<Call>, Request), Error> {
-    let (mut signed, mut arrived) = (Bytes::new(), None);
+    let mut signed = Bytes::new();
+    let mut arrived = None;
     if dialect.is_signed() {
         let (bytes, memory) = signatures.prove(&mut head, body).await?;
-        (signed, arrived) = (bytes, Some(Arc::new(memory)));
+        signed = bytes;
+        arrived = Some(Arc::new(memory));
         body = signed.clone().into();
     }
-    let (max_bytes, now) = (signatures.max_bytes, signatures.clock.now());
+    let max_bytes = signatures.max_bytes;
+    let now = signatures.clock.now();
     let translation = Arc::new(dialect.translate(&head, &signed, max_bytes, now)?);
     let key = dialect.authorization(&head.headers);
     address_to(&mut head, translation.rpc());
@@ -80,7 +83,8 @@ async fn to_grpc(
     if translation.batch() == Batch::AllOrNothing {
         head.extensions.insert(CheckFirst);
     }
-    let (weighing, converting) = (Arc::clone(&translation), Arc::clone(&translation));
+    let weighing = Arc::clone(&translation);
+    let converting = Arc::clone(&translation);
     head.extensions.insert(JsonBody {
         framing: Framing::Whole,
         arrived,

@@ -120,7 +120,8 @@ fn parameters(endpoint: &Endpoint, schemas: &mut Schemas) -> Vec<Value> {
             parameter["description"] = description.into();
         }
         if is_in_path {
-            (parameter["in"], parameter["required"]) = ("path".into(), true.into());
+            parameter["in"] = "path".into();
+            parameter["required"] = true.into();
         }
         parameters.push(parameter);
     }

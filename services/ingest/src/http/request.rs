@@ -149,7 +149,8 @@ impl Head {
     /// The fields in the query. A list is given by repeating its name. Commas separate only enum values, because a
     /// text can contain one.
     fn query(&self) -> Result<Object, JsonError> {
-        let (mut object, request) = (Object::new(), self.endpoint.call.input());
+        let mut object = Object::new();
+        let request = self.endpoint.call.input();
         let query = self.uri.query().unwrap_or_default();
         if self.endpoint.has_body() && query.len() > MAX_QUERY_BYTES {
             let field = String::new();
@@ -186,8 +187,8 @@ impl Head {
     ) -> Result<(), JsonError> {
         // It is copied into each message, so its length is checked before the service does.
         if key.len() > KEY_LIMIT {
-            let (field, problem) =
-                (KEY_FIELD.to_owned(), format!("must be at most {KEY_LIMIT} characters"));
+            let field = KEY_FIELD.to_owned();
+            let problem = format!("must be at most {KEY_LIMIT} characters");
             return Err(JsonError { field, problem });
         }
         let derive = |(index, message): (usize, &mut Value)| {

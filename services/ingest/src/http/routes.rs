@@ -36,7 +36,8 @@ pub(super) enum Exchange {
 
 impl Endpoint {
     fn new(&Call { route, rpc: call, sdk_name: name, .. }: &Call) -> Option<Self> {
-        let ((method, path), (service, rpc)) = (route.split_once(' ')?, call.split_once('/')?);
+        let (method, path) = route.split_once(' ')?;
+        let (service, rpc) = call.split_once('/')?;
         let service = format!("postrider.v1.{service}");
         let service = api::json::descriptors().get_service_by_name(&service)?;
         let rpc = service.methods().find(|method| method.name() == rpc)?;
@@ -121,7 +122,8 @@ mod tests {
     fn every_route_is_reached_and_can_carry_its_request() {
         let mut names = HashSet::new();
         for endpoint in ENDPOINTS.iter() {
-            let (name, request) = (endpoint.name, endpoint.call.input());
+            let name = endpoint.name;
+            let request = endpoint.call.input();
             assert!(names.insert(name), "{name} is used twice");
             let found = find(&endpoint.method, endpoint.path).ok();
             assert_eq!(found.map(|found| found.name), Some(name));

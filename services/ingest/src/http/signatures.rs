@@ -41,7 +41,8 @@ impl Signatures {
         clock: Arc<dyn Clock>,
         max_bytes: usize,
     ) -> Self {
-        let (heads, bodies) = (Unproven::for_heads(max_bytes / 2), Unproven::for_bodies(max_bytes));
+        let heads = Unproven::for_heads(max_bytes / 2);
+        let bodies = Unproven::for_bodies(max_bytes);
         Self { keys, memory, clock, max_bytes, heads, bodies }
     }
 

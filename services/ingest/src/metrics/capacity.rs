@@ -143,11 +143,13 @@ async fn streams(metrics: &Metrics, queue: Queue, problems: Reporter) {
     ];
     let gauges = gauges.map(|metric| metrics.gauge(metric));
     let [size, share, missing, retention, lag, losing] = &gauges;
-    let (mut reported, mut checked) = (BTreeSet::new(), Streams::default());
+    let mut reported = BTreeSet::new();
+    let mut checked = Streams::default();
     loop {
         match queue.usage().await {
             Ok(usage) => {
-                let (streams, readers) = (usage.streams.iter(), usage.readers.iter());
+                let streams = usage.streams.iter();
+                let readers = usage.readers.iter();
                 size.set(streams.clone().map(|one| ([&*one.name], one.bytes as f64)));
                 share.set(streams.clone().filter_map(|one| Some(([&*one.name], one.share?))));
                 missing.set(streams.map(|one| ([&*one.name], one.missing_replicas as f64)));
@@ -181,7 +183,8 @@ fn report_losses(usage: Usage, reported: &BTreeSet<String>) -> BTreeSet<String> 
 }
 
 async fn redis(metrics: &Metrics, history: History, problems: Reporter) {
-    let (memory, share) = (metrics.gauge(&REDIS_MEMORY), metrics.gauge(&REDIS_USAGE));
+    let memory = metrics.gauge(&REDIS_MEMORY);
+    let share = metrics.gauge(&REDIS_USAGE);
     loop {
         match history.memory().await {
             Ok((used, limit)) => {
@@ -211,7 +214,8 @@ async fn unusable(history: &History) -> Option<Problem> {
 }
 
 async fn domains(metrics: &Metrics, directory: Directory<DirectoryRecord>) {
-    let (degraded, tenants) = (metrics.gauge(&DEGRADED_DOMAINS), Names::first(MAX_TENANT_LABELS));
+    let degraded = metrics.gauge(&DEGRADED_DOMAINS);
+    let tenants = Names::first(MAX_TENANT_LABELS);
     loop {
         let records = directory.list(&domain_prefix(None));
         let domains = records.iter().filter_map(|(_, record)| record.value.as_ref().ok()?.domain());

@@ -44,8 +44,8 @@ pub(super) async fn agent(
     let (backlogs, ask_backlogs) = deps.queue.backlogs();
     tasks.keep("follow the queue", ask_backlogs);
     let bodies = deps.queue.bodies().await.context("open the store of bodies")?;
-    let (large, configured) =
-        (readiness.large_tenants.clone(), config.api_keys.values().cloned().collect());
+    let large = readiness.large_tenants.clone();
+    let configured = config.api_keys.values().cloned().collect();
     let counting =
         large.keep_counting(deps.queue.clone(), bodies.clone(), directory.clone(), configured);
     tasks.keep("count the storage of tenants", counting);
@@ -126,7 +126,8 @@ pub(super) fn readiness(
     tasks: &Tasks,
 ) -> Readiness {
     let readiness = Readiness::ready();
-    let (metrics, history) = (deps.metrics.clone(), deps.history.clone());
+    let metrics = deps.metrics.clone();
+    let history = deps.history.clone();
     let problems = deps.records.problems();
     let measuring =
         measure_capacity(metrics, deps.queue.clone(), history, directory, problems.clone());

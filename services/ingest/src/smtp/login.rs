@@ -76,7 +76,8 @@ impl Access {
     ) -> Result<VerifiedKey, LoginError> {
         let secret = credentials.password.expose_secret();
         let verified = self.keys.verify(secret, client, &[Scope::Send])?;
-        let (tenant, user) = (verified.tenant(), credentials.user.trim());
+        let tenant = verified.tenant();
+        let user = credentials.user.trim();
         if tenant.as_str().eq_ignore_ascii_case(user) {
             Ok(verified)
         } else {

@@ -73,7 +73,8 @@ async fn read_binary(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
     }
     let mut rest = vec![0; length];
     stream.read_exact(&mut rest).await?;
-    let (command, family) = (fixed[0] & 0xf, fixed[1]);
+    let command = fixed[0] & 0xf;
+    let family = fixed[1];
     match (command, family) {
         (0, _) => Ok(None),
         (1, 0x11) => match rest.first_chunk::<4>() {

@@ -35,7 +35,9 @@ impl RefusalLog {
     pub(super) fn admit(&self, client: IpAddr, reason: impl Hash) -> Option<u64> {
         let mut hasher = DefaultHasher::new();
         reason.hash(&mut hasher);
-        let (client, reason, now) = (client_network(client), hasher.finish(), Instant::now());
+        let client = client_network(client);
+        let reason = hasher.finish();
+        let now = Instant::now();
         let mut window = self.0.lock();
         if window.end.is_none_or(|end| end <= now) {
             *window =

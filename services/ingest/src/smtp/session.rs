@@ -116,7 +116,8 @@ impl Session {
             let text = "too many failed logins from your address; correct the password";
             return Answer::say_and_close(reply(421, (4, 7, 0), text));
         };
-        let (user, text) = (self.server.access.loggable(user), refused.to_string());
+        let user = self.server.access.loggable(user);
+        let text = refused.to_string();
         if let Some(omitted) = self.server.refused_strangers.admit(client, (user, &text)) {
             tracing::info!(%client, user, %refused, omitted, "client not logged in");
         }
@@ -258,7 +259,8 @@ impl Handler for Session {
         if let Some(session) = &mut self.open_session {
             session.set_tenant(&tenant);
         }
-        (self.tenant, self.key) = (Some(tenant), Some(key));
+        self.tenant = Some(tenant);
+        self.key = Some(key);
         reply(235, (2, 7, 0), "logged in").into()
     }
 

@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn unauthenticated_sessions_do_not_block_other_clients() {
-        let (sessions, ends) = (Sessions::new(2), ends::<5>());
+        let sessions = Sessions::new(2);
+        let ends = ends::<5>();
         let mut known = sessions.enter(&ends[0]).unwrap();
         known.set_tenant(&"acme".parse().unwrap());
         let stranger = sessions.enter(&ends[1]).unwrap();
@@ -126,7 +127,8 @@ mod tests {
 
     #[test]
     fn one_tenant_has_all_sessions_until_others_come() {
-        let (sessions, ends) = (Sessions::new(4), ends::<7>());
+        let sessions = Sessions::new(4);
+        let ends = ends::<7>();
         let enter = |end: &Shutdown, tenant: &str| {
             let mut session = sessions.enter(end)?;
             session.set_tenant(&tenant.parse().unwrap());

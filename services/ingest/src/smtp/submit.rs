@@ -31,7 +31,8 @@ pub(super) async fn submit(
         // A key keeps a retry from storing the same jobs again.
         request.idempotency_key = format!("smtp/{}", Uuid::now_v7());
     }
-    let (deadline, _until_answered) = (Instant::now() + RETRY_TIMEOUT, memory);
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let _until_answered = memory;
     let mut is_partly_queued = false;
     loop {
         let submitted = agent.accept(tenant, request.clone(), origin.clone(), None);
@@ -95,8 +96,8 @@ mod tests {
             recipients: recipients.to_vec(),
             ..SubmitResponse::default()
         };
-        let (ann, bob) =
-            (recipient("ann@x.example", None), recipient("bob@x.example", Some("is suppressed")));
+        let ann = recipient("ann@x.example", None);
+        let bob = recipient("bob@x.example", Some("is suppressed"));
         let said = |recipients: &[SubmittedRecipient]| {
             let answer = answer(&response(recipients));
             (answer.notes.join("\n"), answer.act.reply().unwrap().to_string())

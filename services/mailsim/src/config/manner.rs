@@ -197,7 +197,8 @@ pub(crate) fn asked_by(name: &str) -> Option<(Stage, Manner)> {
     let At::Stage(stage) = at(words.next()?)? else {
         return None;
     };
-    let (what, number) = (words.next()?, words.next());
+    let what = words.next()?;
+    let number = words.next();
     if words.next().is_some() || !is_from_rcpt_on(stage) {
         return None;
     }

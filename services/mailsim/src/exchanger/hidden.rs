@@ -113,7 +113,8 @@ mod tests {
             (HiddenWindow::Fixed, 5, None, [1, 9, 0, 10]),
             (HiddenWindow::Fixed, 0, Some(seconds(10)), [1, 9, 5, 0]),
         ] {
-            let (per, closed_for) = (seconds(10), seconds(closed_for));
+            let per = seconds(10);
+            let closed_for = seconds(closed_for);
             let limit = HiddenLimit {
                 messages: 10,
                 per,
@@ -124,7 +125,8 @@ mod tests {
                 sender_domain: None,
                 text: None,
             };
-            let (began, mut count) = (Instant::now(), Count::new(Instant::now()));
+            let began = Instant::now();
+            let mut count = Count::new(Instant::now());
             let admitted = [(0, 1), (9, 50), (10, 50), (19, 50)].map(|(at, attempts)| {
                 (0..attempts).filter(|_| count.admits(&limit, began + seconds(at))).count()
             });

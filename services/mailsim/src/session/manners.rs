@@ -50,7 +50,8 @@ mod tests {
         let habits = ["mail first 2: hang", "mail each 3: cut", "rcpt: hang"];
         let manners = Manners::new(&habits.map(|habit| habit.parse().unwrap()));
         let shown: Vec<Option<Manner>> = (0..7).map(|_| manners.at(Stage::Mail)).collect();
-        let (hang, cut) = (Some(Manner::Hang), Some(Manner::Cut(0)));
+        let hang = Some(Manner::Hang);
+        let cut = Some(Manner::Cut(0));
         assert_eq!(shown, [hang.clone(), hang.clone(), cut.clone(), None, None, cut, None]);
         assert_eq!(manners.at(Stage::Rcpt), hang);
         assert_eq!(manners.at_connect(), None);

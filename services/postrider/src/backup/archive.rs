@@ -100,7 +100,8 @@ mod tests {
             .add(Entry::Header(BackupHeader { format: FORMAT, ..BackupHeader::default() }))
             .unwrap();
         writer.add(entry.clone()).unwrap();
-        let (file, written) = (writer.finish().unwrap(), vec![entry]);
+        let file = writer.finish().unwrap();
+        let written = vec![entry];
         assert_eq!(entries(&file).unwrap(), written);
         for at in 0..file.len() {
             assert!(entries(&file[..at]).is_err(), "cut at {at}");

@@ -94,7 +94,8 @@ fn open(path: &Path) -> anyhow::Result<Reader<File>> {
 
 /// Reads the whole backup before anything is changed. Returns its header and its files.
 fn verify(path: &Path) -> anyhow::Result<(BackupHeader, Vec<BackupFile>)> {
-    let (mut reader, mut files) = (open(path)?, Vec::new());
+    let mut reader = open(path)?;
+    let mut files = Vec::new();
     while let Some(entry) = reader.next_entry().map_err(refused)? {
         if let Entry::File(file) = entry {
             files.push(file);
@@ -187,7 +188,8 @@ async fn prepare_log(
             Some(Part::Records) | None => Ok((None, only)),
         };
     };
-    let (streams, shutdown) = (queue.backup(), Shutdown::default());
+    let streams = queue.backup();
+    let shutdown = Shutdown::default();
     let is_repeated = deps::with_retries(&shutdown, || streams.is_restoring()).await?;
     let restore = open_log(&log, if is_repeated { DATABASE_PATIENCE } else { 0 }).await?;
     if only == Some(Part::Records) || !restore.has_data().await? {

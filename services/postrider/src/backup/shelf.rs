@@ -99,7 +99,8 @@ impl Shelf {
             // It is left from a backup that was killed.
             let _ = std::fs::remove_file(&unfinished);
             let file = File::options().write(true).create_new(true).mode(0o600).open(unfinished)?;
-            let (older, directory) = (list(directory)?.into(), directory.to_owned());
+            let older = list(directory)?.into();
+            let directory = directory.to_owned();
             io::Result::Ok(Self { lock, directory, file, now, max_bytes, written: 0, older })
         };
         open().with_context(|| format!("write to backup.directory {}", directory.display()))

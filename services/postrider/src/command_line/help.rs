@@ -77,7 +77,8 @@ fn examples(command: &Command, path: &str) -> Vec<&'static str> {
 
 fn template(root: &Command) -> String {
     let styles = root.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     for (group, names) in groups() {
         let _ = writeln!(text, "\n{header}{group}:{header:#}");
@@ -85,7 +86,8 @@ fn template(root: &Command) -> String {
             let about = command.get_about().map(ToString::to_string);
             let indent = format!("\n{:COMMAND_INDENT$}", "");
             let about = about.unwrap_or_default().replace('\n', &indent);
-            let (name, width) = (command.get_name(), COMMAND_INDENT - 2);
+            let name = command.get_name();
+            let width = COMMAND_INDENT - 2;
             let _ = writeln!(text, "  {literal}{name:width$}{literal:#}{about}");
         }
     }

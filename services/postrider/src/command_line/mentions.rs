@@ -22,7 +22,8 @@ fn commands(text: &str, is_rust: bool) -> Vec<Vec<String>> {
     let text = text.replace("\\\\\\n", " ").replace("\\\n", " ");
     let mut found = Vec::new();
     for (at, name) in text.match_indices("postrider ") {
-        let (before, rest) = (&text[..at], &text[at + name.len()..]);
+        let before = &text[..at];
+        let rest = &text[at + name.len()..];
         if before.ends_with(|c: char| c.is_alphanumeric() || "-_.=".contains(c))
             || !rest.starts_with(|c: char| c.is_ascii_lowercase() || c == '-')
             || NO_COMMAND.iter().any(|words| before.ends_with(words))
@@ -43,7 +44,9 @@ fn commands(text: &str, is_rust: bool) -> Vec<Vec<String>> {
 
 /// Splits as a shell does, up to the end of the command or of its sentence.
 fn words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
     let mut letters = line.chars().peekable();
     while let Some(letter) = letters.next() {
         let is_last = letters.peek().is_none_or(|next| next.is_whitespace());

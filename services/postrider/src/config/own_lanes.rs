@@ -38,7 +38,8 @@ fn one() -> u32 {
 
 /// Validates `raw`, and records errors in `faults`.
 pub(super) fn check(faults: &mut Faults, raw: &[RawOwnLanes]) -> Vec<OwnLanes> {
-    let (mut names, mut known) = (HashSet::new(), HashSet::new());
+    let mut names = HashSet::new();
+    let mut known = HashSet::new();
     let mut checked = Vec::new();
     for (index, raw) in raw.iter().enumerate() {
         let key = |name| format!("own_lanes[{index}].{name}");

@@ -37,7 +37,8 @@ pub fn list_keys() -> Vec<String> {
 fn lists_below(schema: &Value, table: &Value, prefix: &str) -> Vec<String> {
     let mut keys = Vec::new();
     for (name, property) in properties(table) {
-        let (key, target) = (format!("{prefix}{name}"), resolve(schema, property));
+        let key = format!("{prefix}{name}");
+        let target = resolve(schema, property);
         keys.extend(lists_below(schema, target, &format!("{key}.")));
         let items = target.get("items").map(|items| resolve(schema, items));
         if items.is_some_and(|items| items.get("properties").is_none()) {
@@ -57,7 +58,8 @@ pub fn keys() -> Vec<String> {
 fn keys_below(schema: &Value, table: &Value, prefix: &str) -> Vec<String> {
     let mut keys = Vec::new();
     for (name, property) in properties(table) {
-        let (key, target) = (format!("{prefix}{name}"), resolve(schema, property));
+        let key = format!("{prefix}{name}");
+        let target = resolve(schema, property);
         let below = keys_below(schema, target, &format!("{key}."));
         if below.is_empty() { keys.push(key) } else { keys.extend(below) }
     }

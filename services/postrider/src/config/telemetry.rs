@@ -181,9 +181,11 @@ mod tests {
             };
             Telemetry::check(raw, &variables).map(|checked| checked.signals)
         };
-        let (endpoint, http) = (("ENDPOINT", "http://c"), ("PROTOCOL", "http/protobuf"));
+        let endpoint = ("ENDPOINT", "http://c");
+        let http = ("PROTOCOL", "http/protobuf");
         let both = |metrics, traces| [(Signal::Metrics, metrics), (Signal::Traces, traces)];
-        let (grpc, mixed) = (Protocol::Grpc, [endpoint, http, ("TRACES_PROTOCOL", "grpc")]);
+        let grpc = Protocol::Grpc;
+        let mixed = [endpoint, http, ("TRACES_PROTOCOL", "grpc")];
         assert_eq!(signals("", &[endpoint]).unwrap(), both(grpc, grpc));
         assert_eq!(signals("", &mixed).unwrap(), both(Protocol::Http, grpc));
         assert_eq!(signals("grpc", &mixed).unwrap(), both(grpc, grpc));

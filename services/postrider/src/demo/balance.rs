@@ -82,7 +82,8 @@ pub(crate) fn returned(records: &Records) -> Returned {
 
 /// Compares the records with the simulator's ledger.
 pub(crate) fn balance(records: Records, expected: usize, ledger: &Path) -> anyhow::Result<Balance> {
-    let (lines, accepted) = (lines(&records), records.accepted_count());
+    let lines = lines(&records);
+    let accepted = records.accepted_count();
     let returned = returned(&records);
     let dmarc = DmarcCounts::read(ledger)?;
     let Reconciliation { waiting, duplicates, mut faults, .. } = records.reconcile(ledger)?;
@@ -193,7 +194,8 @@ impl fmt::Display for Balance {
 
 fn write_line(f: &mut fmt::Formatter<'_>, name: &str, line: &Row) -> fmt::Result {
     let Row { accepted, delivered, deferred, bounced, .. } = line;
-    let (p50, p99) = (percentile(&line.took_ms, 50.0), percentile(&line.took_ms, 99.0));
+    let p50 = percentile(&line.took_ms, 50.0);
+    let p99 = percentile(&line.took_ms, 99.0);
     writeln!(f, "{name:<18}{accepted:>9}{delivered:>10}{deferred:>9}{bounced:>8}{p50:>9}{p99:>9}")
 }
 

@@ -23,7 +23,8 @@ pub(crate) async fn watch(admin: ApiClient, notes: Sender<String>) {
             .first()
             .filter(|cut| cut.cut_at.is_some() && cut.cut_at != told && cut.paused_until.is_none());
         if let Some(cut) = cut {
-            let (provider, rate) = (&cut.provider, describe_rate(cut.messages_per_second));
+            let provider = &cut.provider;
+            let rate = describe_rate(cut.messages_per_second);
             told = cut.cut_at;
             let _ = notes.send(format!("{provider} refused our pace: learned {rate} (its hidden limit is {HIDDEN_RATE})")).await;
         }

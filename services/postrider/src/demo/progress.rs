@@ -64,8 +64,9 @@ impl Progress {
 
     fn summary(&self, records: &Records) -> String {
         let seconds = self.began.elapsed().as_secs_f64();
-        let (submitted, ended, expected) =
-            (records.accepted_count(), records.ended_count(), self.expected);
+        let submitted = records.accepted_count();
+        let ended = records.ended_count();
+        let expected = self.expected;
         format!("{seconds:>6.1} s  accepted {submitted:>5}  ended {ended:>5}  of {expected}")
     }
 
@@ -80,7 +81,8 @@ impl Progress {
             let share = |part: usize| {
                 (part * BAR_WIDTH).checked_div(line.accepted.max(1)).unwrap_or(0).min(BAR_WIDTH)
             };
-            let (good, bad) = (share(line.delivered), share(line.bounced + line.other));
+            let good = share(line.delivered);
+            let bad = share(line.bounced + line.other);
             let rest = BAR_WIDTH.saturating_sub(good + bad);
             let bar = format!(
                 "\x1b[32m{}\x1b[31m{}\x1b[90m{}\x1b[0m",

@@ -30,7 +30,8 @@ struct Totals {
 
 impl Totals {
     fn of_ledger(file: &Path) -> anyhow::Result<Self> {
-        let (mut received, mut rejected) = (HashSet::new(), HashSet::new());
+        let mut received = HashSet::new();
+        let mut rejected = HashSet::new();
         for entry in ledger::entries(file)? {
             let entry = entry?;
             match entry.outcome {

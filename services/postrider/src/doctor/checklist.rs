@@ -45,7 +45,8 @@ fn domains(directory: &Directory<DirectoryRecord>) -> Finding {
     let verified = all.clone().filter(|domain| domain.state == DomainState::Verified).count();
     match all.clone().find(|domain| domain.state != DomainState::Verified) {
         Some(domain) => {
-            let (name, tenant) = (&domain.name, &domain.tenant);
+            let name = &domain.name;
+            let tenant = &domain.tenant;
             let found = format!("{verified} of {} verified, but not {name}", all.count());
             let remedy = format!(
                 "Publish the records that `postrider domain verify {name} --tenant {tenant}` names."
@@ -111,10 +112,8 @@ fn backup(config: &Config, status: &Directory<BackupStatus>) -> Finding {
 }
 
 fn unsubscribe(config: &Config) -> Finding {
-    let (about, remedy) = (
-        "unsubscribe",
-        "Set feedback.unsubscribe_url to an address with HTTPS: see docs/https.md.",
-    );
+    let about = "unsubscribe";
+    let remedy = "Set feedback.unsubscribe_url to an address with HTTPS: see docs/https.md.";
     match &config.feedback.unsubscribe_url {
         Some(url) if url.starts_with("https://") => {
             Finding::fine(about, format!("bulk mail gets a link to {url}"))
@@ -125,7 +124,8 @@ fn unsubscribe(config: &Config) -> Finding {
 }
 
 fn contact(config: &Config) -> Finding {
-    let (about, notices) = ("contact", &config.notices.settings);
+    let about = "contact";
+    let notices = &config.notices.settings;
     match (notices.contacts.first(), &notices.slack_url) {
         (Some(address), _) => Finding::fine(about, format!("notices go to {address}")),
         (None, Some(_)) => Finding::fine(about, "notices go to notices.slack_url"),

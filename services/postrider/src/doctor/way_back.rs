@@ -21,7 +21,8 @@ const MAX_LINE: u64 = 512;
 
 /// `None` if the installation has no return paths.
 pub(super) async fn check(config: &Config) -> Option<Finding> {
-    let (about, host) = ("way back", &config.domains.publishing.as_ref()?.return_path_host);
+    let about = "way back";
+    let host = &config.domains.publishing.as_ref()?.return_path_host;
     let dns = routing::Records::new(config.delivery.dns_servers.clone()).ok()?;
     let addresses = timeout(TIMEOUT, dns.addresses(host)).await.unwrap_or_default();
     Some(match call_any(&addresses, config.delivery.mx_port).await {
@@ -54,7 +55,8 @@ async fn call_any(addresses: &[IpAddr], port: u16) -> Result<(), String> {
 }
 
 async fn greeting(address: SocketAddr) -> std::io::Result<String> {
-    let (stream, mut line) = (TcpStream::connect(address).await?, String::new());
+    let stream = TcpStream::connect(address).await?;
+    let mut line = String::new();
     BufReader::new(stream.take(MAX_LINE)).read_line(&mut line).await?;
     Ok(line)
 }

@@ -27,8 +27,9 @@ pub(super) fn wiring(
         Refusal("--https proxy does not work with --compose; choose acme or own".to_owned())
     );
     let anywhere = |port| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
-    let (https_listen, smtp_listen, feedback_listen) =
-        (anywhere(8443), anywhere(2587), anywhere(2526));
+    let https_listen = anywhere(8443);
+    let smtp_listen = anywhere(2587);
+    let feedback_listen = anywhere(2526);
     // The volumes are usually on the same disk.
     let storage = place.storage(&place.config_dir)?;
     let nats = nats::Standalone {

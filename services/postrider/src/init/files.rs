@@ -70,7 +70,8 @@ impl File {
 
     /// A problem with the mode or owner of a kept file, such as a secret that was restored from a backup.
     pub(super) fn access_warning(&self) -> Option<String> {
-        let (found, path) = (std::fs::metadata(&self.path).ok()?, self.path.display());
+        let found = std::fs::metadata(&self.path).ok()?;
+        let path = self.path.display();
         let give = |uid| format!("sudo chown {uid} {path} && ");
         let (problem, chown) = match self.access {
             Access::Operator if found.mode() & 0o004 != 0 => ("every user can", String::new()),

@@ -6,7 +6,8 @@ use super::plan::{API_KEY, FIRST_TENANT, Place};
 
 /// The records of the machine. Those of the domain come from `domain add`.
 pub(super) fn records(answers: &Answers) -> String {
-    let (host, ip) = (answers.hostname.as_str(), answers.ip);
+    let host = answers.hostname.as_str();
+    let ip = answers.ip;
     let width = host.len();
     format!(
         "

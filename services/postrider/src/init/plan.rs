@@ -162,7 +162,8 @@ impl Secrets {
                 ))
             );
         }
-        let (key, certificate) = (&secrets.tls_key, &secrets.certificate);
+        let key = &secrets.tls_key;
+        let certificate = &secrets.certificate;
         ensure!(
             key.is_new() == certificate.is_new(),
             Refusal(format!(

@@ -36,7 +36,8 @@ pub(super) fn wiring(
     machine: &Machine,
     passwords: Passwords<'_>,
 ) -> anyhow::Result<Wiring> {
-    let (place, ports) = (&machine.place, &args.ports);
+    let place = &machine.place;
+    let ports = &args.ports;
     let storage = place.storage(&machine.nats_dir())?;
     let loopback = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let nats = local::nats::Standalone {

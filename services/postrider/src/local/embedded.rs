@@ -53,7 +53,8 @@ impl Embedded {
         for file in ["api-key", "admin-key", "secret", "nats-url"] {
             disk::keep_secret(&dir.join(file))?;
         }
-        let (nats, redis) = (dir.join("nats"), dir.join("redis"));
+        let nats = dir.join("nats");
+        let redis = dir.join("redis");
         Child::end_orphan("nats-server", &nats.join(nats::LOG)).await?;
         Child::end_orphan("redis-server", &redis.join(redis::LOG)).await?;
         let log_bytes = disk::log_bytes(disk::max_file(dir)?);

@@ -183,7 +183,8 @@ impl NatsServer {
 
     /// Restarts the server after it has exited, with the same data and ports.
     pub async fn start_again(&mut self) -> anyhow::Result<()> {
-        let (listen, http) = (authority(&self.url)?, authority(&self.monitor)?);
+        let listen = authority(&self.url)?;
+        let http = authority(&self.monitor)?;
         let (child, _) = launch(&self.setup, listen, http).await?;
         self.child = child;
         Ok(())
@@ -306,7 +307,8 @@ impl Setup {
     }
 
     fn configuration(&self, listen: &str, http: &str) -> String {
-        let (name, dir) = (self.name(), self.dir.display());
+        let name = self.name();
+        let dir = self.dir.display();
         let sync = match self.interval {
             SyncInterval::Always => ", sync_interval: always",
             SyncInterval::Default => "",

@@ -178,7 +178,8 @@ impl Installation {
 
     /// Starts a server and waits until it is ready.
     async fn launch(&self) -> anyhow::Result<Child> {
-        let (data, log) = (self.data(), self.dir.join(LOG));
+        let data = self.data();
+        let log = self.dir.join(LOG);
         if !Child::is_writing(&log) {
             // After a crash, another process may have the pid in these files, and the server would refuse to start.
             for stale in [PID_FILE.to_owned(), format!("{SOCKET}.lock")] {

@@ -101,7 +101,8 @@ pub(crate) fn url(dir: &Path) -> anyhow::Result<String> {
 
 /// The configuration file of a server with its data and its socket in `dir`.
 pub(crate) fn configuration(dir: &Path, password: &str) -> String {
-    let (socket, dir) = (socket(dir).display().to_string(), dir.display().to_string());
+    let socket = socket(dir).display().to_string();
+    let dir = dir.display().to_string();
     let own = [("dir", &*dir), ("unixsocket", &*socket), ("requirepass", password)];
     let settings = own.into_iter().chain(SETTINGS);
     settings.map(|(name, value)| format!("{name} \"{value}\"\n")).collect()

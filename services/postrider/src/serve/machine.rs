@@ -87,7 +87,8 @@ impl Machine {
 
     /// Reports the problems, and the free space, until the shutdown of `tasks`.
     pub(super) fn watch(self, problems: &Problems, metrics: &Metrics, tasks: &Tasks) {
-        let (reporter, gauge) = (problems.reporter(), metrics.gauge(&DISK_FREE));
+        let reporter = problems.reporter();
+        let gauge = metrics.gauge(&DISK_FREE);
         tasks.keep("watch the machine", async move {
             let mut last = Look::default();
             loop {
@@ -115,7 +116,8 @@ impl Machine {
 
     /// Looks from a thread of its own, because the process could not end while one of the runtime's threads hangs.
     async fn look(&self) -> Look {
-        let (machine, (sender, look)) = (self.clone(), oneshot::channel());
+        let machine = self.clone();
+        let (sender, look) = oneshot::channel();
         let thread = std::thread::Builder::new().name("look at disks".to_owned());
         if let Err(error) = thread.spawn(move || drop(sender.send(machine.look_blocking()))) {
             tracing::warn!(%error, "disks and certificates not checked");
@@ -124,7 +126,8 @@ impl Machine {
     }
 
     fn look_blocking(&self) -> Look {
-        let (disks, now) = (self.disks(), SystemClock.now().as_second());
+        let disks = self.disks();
+        let now = SystemClock.now().as_second();
         let own = self.ingest.iter().flat_map(|ingest| &ingest.tls).map(|tls| &tls.certificate);
         let expiring = own.chain(&self.trusted_roots).filter_map(|file| expiry(file, now));
         let wrong = self.ingest.as_ref().and_then(wrong_certificate);
@@ -137,7 +140,8 @@ impl Machine {
         let mut devices = HashSet::new();
         let disks = self.disks.iter().filter_map(|path| {
             let device = path.metadata().ok()?.dev();
-            let (bytes, inodes) = (Space::of(path).ok()?, Space::of_inodes(path).ok()?);
+            let bytes = Space::of(path).ok()?;
+            let inodes = Space::of_inodes(path).ok()?;
             devices.insert(device).then(|| Disk { path: path.display().to_string(), bytes, inodes })
         });
         disks.collect()
@@ -173,7 +177,8 @@ fn certificates(file: &Path) -> Vec<Pem> {
 fn expiry(file: &Path, now: i64) -> Option<Problem> {
     let end = |pem: &Pem| Some(pem.parse_x509().ok()?.validity().not_after.timestamp());
     let left = certificates(file).iter().filter_map(end).min()? - now;
-    let (days, file) = (count(left.unsigned_abs() / 86_400, "day"), file.display());
+    let days = count(left.unsigned_abs() / 86_400, "day");
+    let file = file.display();
     let problem =
         |what: String| kinds::CERTIFICATE_EXPIRES.about(&file, format!("In {file}, {what}."));
     match left {
@@ -199,9 +204,10 @@ fn wrong_certificate(config: &ingest::config::Config) -> Option<Problem> {
 
 /// A self-signed certificate never is: clients that accept it do not check its name.
 fn is_for_another_name(pem: &Pem, name: &Domain) -> Option<bool> {
-    let (parsed, der) = (pem.parse_x509().ok()?, CertificateDer::from(&pem.contents[..]));
-    let (certificate, name) =
-        (ParsedCertificate::try_from(&der).ok()?, ServerName::try_from(name.as_str()).ok()?);
+    let parsed = pem.parse_x509().ok()?;
+    let der = CertificateDer::from(&pem.contents[..]);
+    let certificate = ParsedCertificate::try_from(&der).ok()?;
+    let name = ServerName::try_from(name.as_str()).ok()?;
     let is_issued = parsed.issuer() != parsed.subject();
     Some(is_issued && rustls::client::verify_server_name(&certificate, &name).is_err())
 }
@@ -247,11 +253,13 @@ mod tests {
 
     #[test]
     fn an_issued_certificate_must_have_the_host_name() {
-        let (key, mut authority) = (KeyPair::generate().unwrap(), CertificateParams::default());
+        let key = KeyPair::generate().unwrap();
+        let mut authority = CertificateParams::default();
         authority.distinguished_name.push(DnType::CommonName, "An authority");
         let params = CertificateParams::new(["*.shop.example".to_owned()]).unwrap();
         let issuer = Issuer::new(authority, KeyPair::generate().unwrap());
-        let (issued, own) = (params.signed_by(&key, &issuer), params.self_signed(&key));
+        let issued = params.signed_by(&key, &issuer);
+        let own = params.self_signed(&key);
         let is_wrong = |certificate: &rcgen::Certificate, name: &str| {
             let pem = Pem { label: String::new(), contents: certificate.der().to_vec() };
             is_for_another_name(&pem, &name.parse().unwrap()).unwrap()

@@ -8,8 +8,10 @@ use tokio::sync::watch;
 
 /// Returns the list once it is fully loaded. A background task keeps it up to date.
 pub(crate) async fn follow(queue: &Queue, tasks: &Tasks, shutdown: &Shutdown) -> Suppressions {
-    let (known, loaded) = (Suppressions::default(), watch::Sender::new(false));
-    let (list, is_loaded) = (known.clone(), loaded.clone());
+    let known = Suppressions::default();
+    let loaded = watch::Sender::new(false);
+    let list = known.clone();
+    let is_loaded = loaded.clone();
     let following = queue.follow_suppressions(move |update| match update {
         SuppressionUpdate::Reset => clear(&list),
         SuppressionUpdate::Shard { id, stored } => learn(&list, id, stored),

@@ -46,13 +46,17 @@ async fn a_campaign_leaves_a_small_queue() -> anyhow::Result<()> {
         ]);
     });
     let mut cluster = setup.start_with(1).await?;
-    let (api, mut arrivals, mut books) = (cluster.api(0)?, cluster.arrivals()?, Books::default());
+    let api = cluster.api(0)?;
+    let mut arrivals = cluster.arrivals()?;
+    let mut books = Books::default();
     let recipients = Vec::from_iter((0..count(900, 1_000_000)).map(recipient));
     let at = |domain: &str| recipients.iter().filter(|to| to.ends_with(domain)).count();
-    let (dead, refused) = (at(".dead.example"), at(".nullmx.example"));
+    let dead = at(".dead.example");
+    let refused = at(".nullmx.example");
     let reachable = recipients.len() - dead - refused;
 
-    let (due, html) = (after_submitting(recipients.len(), 2000)?, newsletter(0));
+    let due = after_submitting(recipients.len(), 2000)?;
+    let html = newsletter(0);
     let calls = recipients.chunks(sized(300, 1000)).map(|to| call(to, &html, due));
     submit_all(&api, calls, |answer| books.accepted(answer)).await?;
     let early = due.duration_since(SystemClock.now());
@@ -62,7 +66,8 @@ async fn a_campaign_leaves_a_small_queue() -> anyhow::Result<()> {
     let probes = Tasks::new(Shutdown::default());
     let probing = probes.spawn("probe", probe(cluster.api(1)?, probes.clone()));
     sleep_until(due).await;
-    let (scheduled, before) = (queued_bytes(&cluster).await?, nats_peak(&cluster)?);
+    let scheduled = queued_bytes(&cluster).await?;
+    let before = nats_peak(&cluster)?;
     cluster.stack()?.nats_mut()[0].kill_and_restart().await?;
     let queued = scheduled.max(watch(&cluster, &mut arrivals, reachable).await?);
     probes.shutdown().request();
@@ -73,7 +78,8 @@ async fn a_campaign_leaves_a_small_queue() -> anyhow::Result<()> {
     drained(cluster.nats_url()?).await?;
     let (others, own) =
         cluster.ledger()?.into_iter().partition(|it| it.recipient.starts_with(PROBE));
-    let (p99, memory) = (p99(&submitted, others)?, before.max(nats_peak(&cluster)?));
+    let p99 = p99(&submitted, others)?;
+    let memory = before.max(nats_peak(&cluster)?);
     let reconciled = books.reconcile(own);
     println!(
         "queue {} MB, nats-server {:.0} MB, p99 of other mail {p99:.2} s, {:?}",
@@ -135,7 +141,9 @@ fn call(to: &[String], html: &str, due: Timestamp) -> SubmitRequest {
 
 /// Waits until `count` newsletters have arrived. Returns the most bytes that the queue has held.
 async fn watch(cluster: &Cluster, arrivals: &mut Arrivals, count: usize) -> anyhow::Result<u64> {
-    let (began, mut arrived, mut most) = (Instant::now(), 0, 0);
+    let began = Instant::now();
+    let mut arrived = 0;
+    let mut most = 0;
     while arrived < count {
         ensure!(began.elapsed() < timeout(), "{arrived} of {count} have arrived");
         sleep(Duration::from_secs(sized(1, 10))).await;
@@ -154,10 +162,12 @@ async fn watch(cluster: &Cluster, arrivals: &mut Arrivals, count: usize) -> anyh
 /// Submits transactional mail to a large provider at a steady rate, until `tasks` are shut down. Returns when each
 /// recipient's first call began.
 async fn probe(api: Api, tasks: Tasks) -> anyhow::Result<HashMap<String, Timestamp>> {
-    let (mut submitted, mut calls) = (HashMap::new(), Vec::new());
+    let mut submitted = HashMap::new();
+    let mut calls = Vec::new();
     while !tasks.shutdown().is_requested() {
         let to = format!("{PROBE}{}@p0.example", submitted.len());
-        let (api, request) = (api.clone(), keyed(&to, &to));
+        let api = api.clone();
+        let request = keyed(&to, &to);
         submitted.insert(to, SystemClock.now());
         calls.push(
             tasks.spawn("call", async move { submit_stubbornly(&api, [request], drop).await }),

@@ -27,13 +27,16 @@ const DUE_BYTES: u64 = 10 << 20;
 #[tokio::test]
 async fn different_messages_need_little_memory() -> anyhow::Result<()> {
     let mut cluster = setup().start_with(0).await?;
-    let (api, mut books, count) = (cluster.api(0)?, Books::default(), count(700, 100_000));
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
+    let count = count(700, 100_000);
     let due = after_submitting(count, sized(50, 400))?;
     submit_all(&api, (0..count).map(|number| message(number, due)), |answer| {
         books.accepted(answer)
     })
     .await?;
-    let (queued, before) = (queued_bytes(&cluster).await?, nats_peak(&cluster)?);
+    let queued = queued_bytes(&cluster).await?;
+    let before = nats_peak(&cluster)?;
     let streams = broker::streams(cluster.nats_url()?).await?;
     let is_in_time = SystemClock.now() < due;
     ensure!(sized(true, is_in_time), "the messages were not scheduled in time");
@@ -74,7 +77,8 @@ async fn only_a_few_come_due(
     for (name, before) in
         before.iter().filter(|(name, info)| name.starts_with("DB-") && info.state.messages > 0)
     {
-        let (mut known, stream) = (0, jetstream.get_stream_no_info(name).await?);
+        let mut known = 0;
+        let stream = jetstream.get_stream_no_info(name).await?;
         let last = eventually("no more comes due", PATIENCE, async || {
             tokio::time::sleep(Duration::from_secs(1)).await;
             let last = stream.get_info().await.map_or(0, |info| info.state.last_sequence);

@@ -61,8 +61,9 @@ async fn records_equal_the_ledger_under_fire() -> anyhow::Result<()> {
     cluster.administer(&format!("webhook add shop {} --tenant acme", receiver.url("shop"))).await?;
     start_events(&mut cluster, "events").await?;
 
-    let (count, mut books, mut posted) =
-        (count(800, 500_000), Books::default(), Outcomes::default());
+    let count = count(800, 500_000);
+    let mut books = Books::default();
+    let mut posted = Outcomes::default();
     let (answered, progress) = watch::channel(0);
     let sending = async {
         tokio::try_join!(
@@ -74,7 +75,8 @@ async fn records_equal_the_ledger_under_fire() -> anyhow::Result<()> {
     read_stubbornly(&mut books, count, &apis[1]).await?;
     drained(cluster.nats_url()?).await?;
 
-    let (ledger, mut truth) = (cluster.ledger()?, Outcomes::default());
+    let ledger = cluster.ledger()?;
+    let mut truth = Outcomes::default();
     for entry in &ledger {
         match entry.outcome {
             Outcome::Accepted => drop(truth.delivered.insert(entry.recipient.clone())),
@@ -203,7 +205,8 @@ async fn compare_the_log(api: &Api, truth: &Outcomes) -> anyhow::Result<()> {
     }
     ensure!(logged == *truth, "the log differs from the ledger");
     let counts = total(api, StatisticsRequest::default()).await?;
-    let (delivered, bounced) = (truth.delivered.len() as u64, truth.bounced.len() as u64);
+    let delivered = truth.delivered.len() as u64;
+    let bounced = truth.bounced.len() as u64;
     assert_eq!(
         (counts.accepted, counts.delivered, counts.bounced),
         (delivered + bounced, delivered, bounced)

@@ -39,7 +39,8 @@ impl Machine {
     pub(super) async fn new() -> anyhow::Result<Self> {
         install().await?;
         let root = tempfile::tempdir()?;
-        let (dir, bin) = (root.path().display().to_string(), root.path().join("bin"));
+        let dir = root.path().display().to_string();
+        let bin = root.path().join("bin");
         std::fs::create_dir(&bin)?;
         symlink(PROGRAM, bin.join("postrider"))?;
         std::fs::write(bin.join("systemctl"), SYSTEMCTL)?;
@@ -223,7 +224,8 @@ impl Machine {
 }
 
 fn printed(output: Output) -> anyhow::Result<Printed> {
-    let (out, err) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    let out = String::from_utf8(output.stdout)?;
+    let err = String::from_utf8(output.stderr)?;
     Ok(Printed { code: output.status.code(), out, err })
 }
 

@@ -40,7 +40,8 @@ pub(super) fn overview() -> Dashboard {
 }
 
 fn overview_now() -> Vec<Panel> {
-    let (recipients, outcomes) = (shown(&RECIPIENTS).over("3m"), shown(&OUTCOMES).over("3m"));
+    let recipients = shown(&RECIPIENTS).over("3m");
+    let outcomes = shown(&OUTCOMES).over("3m");
     let deferred = outcomes.clone().only("outcome", "deferred");
     let urgent = shown(&WAITING_OLDEST).only("class", "transactional").except("reason", ON_REQUEST);
     vec![
@@ -79,8 +80,8 @@ fn overview_now() -> Vec<Panel> {
 
 /// The number of waiting jobs. Its label `count` says whether it is exact.
 fn all_waiting() -> String {
-    let (all, estimated) =
-        (waiting(&shown(&WAITING), &[]), waiting(&shown(&WAITING_ESTIMATED), &[]));
+    let all = waiting(&shown(&WAITING), &[]);
+    let estimated = waiting(&shown(&WAITING_ESTIMATED), &[]);
     let labelled =
         |query: &str, count| format!(r#"label_replace({query}, "count", "{count}", "", "")"#);
     let estimate = labelled(&format!("{all} and {estimated} > 0"), "estimated");

@@ -26,7 +26,8 @@ pub(super) fn queue() -> Dashboard {
 }
 
 fn mail() -> Vec<Panel> {
-    let (by, name) = (&["class", "reason"], "{{class}}: {{reason}}");
+    let by = &["class", "reason"];
+    let name = "{{class}}: {{reason}}";
     let oldest = shown(&WAITING_OLDEST).except("reason", "scheduled");
     vec![
         Panel::lines(
@@ -48,7 +49,8 @@ fn mail() -> Vec<Panel> {
 }
 
 fn room() -> Vec<Panel> {
-    let (by, name) = (&["stream"], "{{stream}}");
+    let by = &["stream"];
+    let name = "{{stream}}";
     let bounded = shown(&STREAM_USAGE).except("stream", ROLLING_STREAMS);
     vec![
         Panel::lines("Storage of the fullest nats-server", SHARE, shown(&QUEUE_USAGE).max(&[]), "used",
@@ -79,7 +81,8 @@ fn room() -> Vec<Panel> {
 fn processes() -> Vec<Panel> {
     // Other programs have process metrics of the same names.
     let ours = |query: String| format!("{query} and on (instance) {}", shown(&READY).now());
-    let (by, name) = (&["instance"], "{{instance}}");
+    let by = &["instance"];
+    let name = "{{instance}}";
     vec![
         Panel::lines(
             "Workers without Redis",

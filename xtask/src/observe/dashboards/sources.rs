@@ -13,7 +13,8 @@ const ADVANCES: &[(f64, &str)] = &[(0.7, "green")];
 
 pub(super) fn panels() -> Vec<Panel> {
     let chosen = |metric| shown(metric).only("source", "$source");
-    let (by_path, path) = (&["source", "provider"], "{{source}} at {{provider}}");
+    let by_path = &["source", "provider"];
+    let path = "{{source}} at {{provider}}";
     let cap = chosen(&WARM_UP_CAP).max(by_path);
     let up = chosen(&SOURCE_UP);
     vec![

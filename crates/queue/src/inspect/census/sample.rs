@@ -53,7 +53,8 @@ impl<G> Sample<G> {
         let sixes = (PAGE_BYTES * state.messages / state.bytes.max(1) / 6).clamp(1, 11);
         let page_size = PageSize { messages: 6 * sixes as usize, bytes: MAX_PAGE_BYTES };
         let end = Stratum { from: state.last_sequence + 1, remaining: 0, page: Vec::new() };
-        let (mut strata, mut next) = (vec![end], (0, state.first_sequence));
+        let mut strata = vec![end];
+        let mut next = (0, state.first_sequence);
         for _ in 0..PAGES {
             let (position, from) = next;
             let (page, rest) = read_page(&reader.jetstream, stream, ">", from, page_size).await?;

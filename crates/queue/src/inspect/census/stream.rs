@@ -62,7 +62,8 @@ impl<G> JobStream<G> {
     ) -> Result<(), QueueError> {
         let stream = reader.jetstream.get_stream(&self.name).await;
         let stream = stream.map_err(QueueError::from_request)?;
-        let (info, mut state) = (stream.cached_info(), stream.cached_info().state.clone());
+        let info = stream.cached_info();
+        let mut state = stream.cached_info().state.clone();
         if state.messages == 0 {
             self.forget();
             return Ok(());
@@ -72,7 +73,9 @@ impl<G> JobStream<G> {
         if floor < self.floor || creation_time(info) != self.created_at {
             self.forget();
         }
-        (self.created_at, self.pulled, self.floor) = (creation_time(info), pulled, floor);
+        self.created_at = creation_time(info);
+        self.pulled = pulled;
+        self.floor = floor;
         if self.stage == Stage::Ready && floor > 0 {
             // Workers keep up with a healthy stream, so nothing of it is read.
             if floor >= state.last_sequence {
@@ -83,7 +86,8 @@ impl<G> JobStream<G> {
             state.messages = state.messages.saturating_sub(in_progress).max(1);
         }
         if state.messages > MAX_MESSAGES || state.bytes > MAX_BYTES {
-            (self.read_to, self.summaries) = (0, Vec::new());
+            self.read_to = 0;
+            self.summaries = Vec::new();
         } else if self.catch_up(reader, &state).await? {
             self.sample = None;
             return Ok(());
@@ -128,7 +132,9 @@ impl<G> JobStream<G> {
     }
 
     fn forget(&mut self) {
-        (self.read_to, self.summaries, self.sample) = (0, Vec::new(), None);
+        self.read_to = 0;
+        self.summaries = Vec::new();
+        self.sample = None;
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = (&G, Place, f64)> {

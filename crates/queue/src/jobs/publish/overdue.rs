@@ -62,10 +62,13 @@ impl Publisher {
         class: Class,
         extent: Extent,
     ) -> Result<usize, QueueError> {
-        let (name, now) = (lane.stream(class, Stage::Deferred), SystemClock.now());
+        let name = lane.stream(class, Stage::Deferred);
+        let now = SystemClock.now();
         let stream = self.jetstream.get_stream(&name).await.map_err(QueueError::from_request)?;
         let last = stream.cached_info().state.last_sequence;
-        let (mut next, mut read_bytes, mut republished) = (Some(1), 0, 0);
+        let mut next = Some(1);
+        let mut read_bytes = 0;
+        let mut republished = 0;
         while let Some(from) = next.filter(|from| *from <= last) {
             // With a filter, nats-server would match all later subjects for each page.
             let (mut page, rest) = browse(&self.jetstream, &name, ">", from, PAGE_SIZE).await?;

@@ -112,7 +112,8 @@ fn between(from: Timestamp, to: Timestamp) -> Duration {
 
 /// Returns the payload of a batch and its batch index.
 pub(crate) fn encode<'a>(jobs: impl Iterator<Item = (JobId, &'a Bytes)>) -> (Bytes, Bytes) {
-    let (mut payload, mut index) = (BytesMut::new(), BytesMut::new());
+    let mut payload = BytesMut::new();
+    let mut index = BytesMut::new();
     for (id, job) in jobs {
         index.extend_from_slice(id.as_bytes());
         payload.extend_from_slice(id.as_bytes());

@@ -93,7 +93,8 @@ impl Publisher {
         batches.sort_by_key(|positions| positions.len() > 1);
         let has_batches = batches.last().is_some_and(|positions| positions.len() > 1);
         let timer = self.timer(lane, class, jobs.iter().map(|job| job.payload.len()).sum()).await;
-        let (mut entries, mut tickets) = (Vec::new(), Tickets::new(lane, class, timer));
+        let mut entries = Vec::new();
+        let mut tickets = Tickets::new(lane, class, timer);
         for positions in &batches {
             let jobs: Vec<_> = positions.iter().map(|position| &jobs[*position]).collect();
             let mut own = match &jobs[..] {
@@ -189,8 +190,8 @@ impl Publisher {
     ) -> Result<(), QueueError> {
         let _permit = self.single_publish_permits.acquire().await;
         let timer = self.timer(lane, class, job.payload.len()).await;
-        let (mut schedule, mut tickets) =
-            (schedule(lane, class, job), Tickets::new(lane, class, timer));
+        let mut schedule = schedule(lane, class, job);
+        let mut tickets = Tickets::new(lane, class, timer);
         tickets.list(job.waitlist, &mut schedule, 1);
         if self.publish(schedule).await?.duplicate && !Sabotage::ScheduleWithId.is_on() {
             return Err(QueueError::ScheduleNotStored);

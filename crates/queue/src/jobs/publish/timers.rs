@@ -116,7 +116,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_server_times_only_a_small_stream() {
-        let (size, large) = (StreamSize::default(), Some(2 * SMALL_STREAM_BYTES));
+        let size = StreamSize::default();
+        let large = Some(2 * SMALL_STREAM_BYTES);
         assert_eq!(size.timer(ASK_AFTER_BYTES, pending()).await, Timer::Server);
         assert_eq!(size.timer(1, ready(large)).await, Timer::Calendar, "others have filled it");
         assert_eq!(size.timer(SMALL_STREAM_BYTES, pending()).await, Timer::Calendar);

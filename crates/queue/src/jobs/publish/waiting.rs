@@ -136,7 +136,8 @@ impl JobLocation<'_> {
         let Some(index_cache) = self.publisher.index_caches.get(&stream) else {
             return Ok(None);
         };
-        let (jetstream, indexes) = (&self.publisher.jetstream, self.lane.indexes(self.class));
+        let jetstream = &self.publisher.jetstream;
+        let indexes = self.lane.indexes(self.class);
         let found = index_cache.find(jetstream, &stream, &indexes, self.job, since).await?;
         let id = found.as_deref().and_then(|index| index.rsplit_once('.')?.1.parse().ok());
         match id {

@@ -89,7 +89,8 @@ impl JobLease {
 
     /// Splits the lease of a batch into one lease for each of its `jobs`.
     pub(crate) fn share(self, jobs: Vec<Bytes>, requeuer: Requeuer) -> Vec<(Bytes, Self)> {
-        let (message, requeuer) = (self.message, Arc::new(requeuer));
+        let message = self.message;
+        let requeuer = Arc::new(requeuer);
         message.unsettled.store(jobs.len(), Ordering::Release);
         let leases = jobs.into_iter().map(|payload| {
             let batch_member =

@@ -140,7 +140,8 @@ impl JobLeases {
             is_replicated: settings.replicas > 1,
             ack_wait: settings.ack_wait,
         };
-        let (heartbeat, acknowledge) = (leases.clone().run(), leases.acks.clone().run());
+        let heartbeat = leases.clone().run();
+        let acknowledge = leases.acks.clone().run();
         (leases, async {
             join(heartbeat, acknowledge).await;
         })
@@ -202,7 +203,8 @@ impl JobLeases {
             && !entry.validity.is_lost(Instant::now(), self.ack_wait)
         {
             entry.was_forgotten |= self.may_be_forgotten(entry);
-            (entry.delivery, entry.validity) = (delivery, validity);
+            entry.delivery = delivery;
+            entry.validity = validity;
             self.renewed.notify_waiters();
             return None;
         }
@@ -306,7 +308,8 @@ impl LeaseHandle {
     pub(crate) async fn outlasts_delay(&self) -> bool {
         loop {
             let renewed = self.leases.renewed.notified();
-            let (validity, now) = (self.validity(), Instant::now());
+            let validity = self.validity();
+            let now = Instant::now();
             let Some(lost_at) = validity.late_until(now, self.leases.ack_wait) else {
                 return validity.is_valid(now, self.leases.ack_wait);
             };

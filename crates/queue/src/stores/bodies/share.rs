@@ -96,7 +96,8 @@ mod tests {
         let shares = Shares::default();
         shares.set_storage(400);
         let fits = async |tenant: &str, bytes, stored| {
-            let (tenant, count) = (tenant.parse().unwrap(), async { Ok(stored) });
+            let tenant = tenant.parse().unwrap();
+            let count = async { Ok(stored) };
             shares.reserve(&tenant, bytes, count).await.is_ok()
         };
         assert!(fits("acme", 30, 40).await);
@@ -111,7 +112,8 @@ mod tests {
     async fn a_slow_count_delays_no_other_tenant() {
         let shares = Shares::default();
         shares.set_storage(400);
-        let (slow, other): (Tenant, Tenant) = ("slow".parse().unwrap(), "other".parse().unwrap());
+        let slow: Tenant = "slow".parse().unwrap();
+        let other: Tenant = "other".parse().unwrap();
         tokio::select! {
             biased;
             _ = shares.reserve(&slow, 1, std::future::pending()) => panic!("the count has ended"),

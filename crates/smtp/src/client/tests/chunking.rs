@@ -13,7 +13,8 @@ fn chunking() -> Options {
 
 async fn two_messages(server: Server) -> ([String; 2], Seen) {
     with_options(chunking(), server, async |mut session| {
-        let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+        let first = envelope_to("a@b.example");
+        let second = envelope_to("b@b.example");
         let one = show(&send(&mut session, &first, Some(&second)).await);
         let two = show(&send(&mut session, &second, None).await);
         [one, two]

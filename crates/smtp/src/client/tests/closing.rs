@@ -13,7 +13,8 @@ async fn a_cancelled_message_does_not_leave_with_quit() {
     let (reads, writes) = tokio::io::split(ours);
     let stream = join(reads, BufWriter::new(writes));
     let mut wire = Wire::new(Stream::Plain(Box::new(stream)), Timeouts::default());
-    let (message, mut written) = (b"the end of a message\r\n.\r\n", 0);
+    let message = b"the end of a message\r\n.\r\n";
+    let mut written = 0;
     let overdue = wire.write(Verb::EndOfData, message, &mut written, |_| Ok(()));
     assert!(matches!(overdue.await, Err(Halt::TimedOut)));
     assert_eq!(written, message.len(), "the stream has all of it");

@@ -124,7 +124,8 @@ async fn a_server_that_hangs_is_left_after_five_minutes() {
         let (ours, theirs) = duplex(1 << 16);
         let server = Server::offering(&[]).does(verb, Step::Hang);
         let begun = tokio::time::Instant::now();
-        let (mx, options) = (mx(), options());
+        let mx = mx();
+        let options = options();
         let error = tokio::select! {
             result = Session::open(ours, &mx, &options) => result.unwrap_err(),
             _ = server.run(theirs) => unreachable!("it hangs"),

@@ -124,7 +124,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Serving<S> {
                 }
                 "BDAT" => self.chunk(&line).await?,
                 "RSET" => {
-                    (self.mail, self.rcpt) = (false, false);
+                    self.mail = false;
+                    self.rcpt = false;
                     self.answer(Verb::Rset, "250 2.0.0 ok").await?;
                 }
                 "QUIT" => {
@@ -176,7 +177,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Serving<S> {
         message.truncate(message.len() - 3);
         self.seen.messages.push(message);
         let default = if self.rcpt { "250 2.0.0 queued" } else { "554 5.5.1 nobody" };
-        (self.mail, self.rcpt) = (false, false);
+        self.mail = false;
+        self.rcpt = false;
         self.answer(Verb::EndOfData, default).await.map(|_| ())
     }
 
@@ -186,7 +188,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Serving<S> {
         self.stream.read_exact(&mut message).await.map_err(|_| Ended)?;
         self.seen.messages.push(message);
         let default = if self.rcpt { "250 2.0.0 queued" } else { "503 5.5.1 nobody" };
-        (self.mail, self.rcpt) = (false, false);
+        self.mail = false;
+        self.rcpt = false;
         self.answer(Verb::EndOfData, default).await.map(|_| ())
     }
 

@@ -81,7 +81,8 @@ async fn three_messages_in_a_row_meet_their_own_fates() {
 
 #[tokio::test]
 async fn the_next_envelope_stands_behind_the_final_dot() {
-    let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+    let first = envelope_to("a@b.example");
+    let second = envelope_to("b@b.example");
     // The server withholds the reply to the dot, but the envelope still arrives.
     let (ours, theirs) = duplex(1 << 16);
     let client = async {
@@ -122,7 +123,8 @@ async fn the_next_envelope_stands_behind_the_final_dot() {
 
 #[tokio::test]
 async fn another_envelope_than_the_one_ahead_is_not_taken() {
-    let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+    let first = envelope_to("a@b.example");
+    let second = envelope_to("b@b.example");
     let (shown, seen) = with(Server::offering(PIPELINING), async |mut session| {
         send(&mut session, &first, Some(&second)).await.unwrap();
         let result = send(&mut session, &envelope_to("c@b.example"), None).await;
@@ -136,7 +138,8 @@ async fn another_envelope_than_the_one_ahead_is_not_taken() {
 
 #[tokio::test]
 async fn an_accepted_envelope_is_withdrawn_by_closing() {
-    let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+    let first = envelope_to("a@b.example");
+    let second = envelope_to("b@b.example");
     let (reusable, seen) = with(Server::offering(PIPELINING), async |mut session| {
         send(&mut session, &first, Some(&second)).await.unwrap();
         session.withdraw().await;
@@ -167,7 +170,8 @@ async fn a_refused_envelope_is_withdrawn_and_the_session_goes_on() {
 
 #[tokio::test]
 async fn a_peer_that_dies_on_the_first_says_nothing_about_the_second() {
-    let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+    let first = envelope_to("a@b.example");
+    let second = envelope_to("b@b.example");
     let fates = [
         (Step::Close, "ambiguous: connection closed by the peer at end of data"),
         (Step::SayAndClose(b"250 queued\r\n".to_vec()), "delivered 250 queued"),
@@ -192,7 +196,8 @@ async fn a_peer_that_dies_on_the_first_says_nothing_about_the_second() {
 /// Some servers, and some firewalls in front of them, throw away what comes before they have answered.
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_loses_what_comes_early_refuses_nothing() {
-    let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+    let first = envelope_to("a@b.example");
+    let second = envelope_to("b@b.example");
     // It loses MAIL, so that RCPT and DATA are out of sequence; or all of it, and is silent.
     let loses_mail = Server::offering(PIPELINING)
         .on(Verb::Mail, "250 2.1.0 ok")
@@ -225,7 +230,8 @@ async fn a_peer_that_loses_what_comes_early_refuses_nothing() {
 
 #[tokio::test]
 async fn without_pipelining_nothing_is_sent_ahead() {
-    let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+    let first = envelope_to("a@b.example");
+    let second = envelope_to("b@b.example");
     let (shown, seen) = with(Server::offering(&[]), async |mut session| {
         send(&mut session, &first, Some(&second)).await.unwrap();
         assert!(!session.is_ahead());

@@ -174,7 +174,8 @@ async fn odd_lines_around_replies_stop_no_mail() {
                 };
                 let said = format!("{before}{usual}\r\n{after}").into_bytes();
                 let server = Server::offering(offered).does(verb, Step::Say(said));
-                let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+                let first = envelope_to("a@b.example");
+                let second = envelope_to("b@b.example");
                 let (shown, _) = with(server, async |mut session| {
                     let sent = send(&mut session, &first, Some(&second)).await;
                     [show(&sent), show(&send(&mut session, &second, None).await)]
@@ -217,7 +218,8 @@ async fn a_reply_before_its_command_is_never_an_answer() {
 #[tokio::test]
 async fn a_reply_too_many_behind_a_message_refuses_not_the_next_one() {
     let server = Server::offering(PIPELINING).on(Verb::EndOfData, "250 ok\r\n550 5.1.1 stray");
-    let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+    let first = envelope_to("a@b.example");
+    let second = envelope_to("b@b.example");
     let (shown, seen) = with(server, async |mut session| {
         let sent = send(&mut session, &first, Some(&second)).await;
         let then = send(&mut session, &second, None).await;

@@ -139,7 +139,8 @@ async fn a_peer_that_hangs_early_gets_no_message() {
         let server = server_at(verb).does(verb, Step::Hang);
         let (ours, theirs) = duplex(server.buffer);
         let options = Options { tls: TlsMode::Opportunistic, ..options() };
-        let (mx, begun) = (mx(), tokio::time::Instant::now());
+        let mx = mx();
+        let begun = tokio::time::Instant::now();
         let error = tokio::select! {
             result = Session::open(ours, &mx, &options) => result.unwrap_err(),
             _ = server.run(theirs) => unreachable!("it hangs"),
@@ -153,7 +154,8 @@ async fn a_peer_that_hangs_early_gets_no_message() {
 /// second.
 async fn behind_a_refusal(server: Server) -> (String, bool, Seen) {
     let server = server.on(Verb::Rcpt, "550 5.1.1 no");
-    let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+    let first = envelope_to("a@b.example");
+    let second = envelope_to("b@b.example");
     let ((shown, reusable), seen) = with(server, async |mut session| {
         let refused = show(&send(&mut session, &first, None).await);
         assert_eq!(refused, "refused at RCPT: 550 5.1.1 no");

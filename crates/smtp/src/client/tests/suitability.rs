@@ -123,7 +123,8 @@ async fn raw_utf8_in_the_header_goes_as_it_is() {
 
 #[tokio::test]
 async fn an_unsuitable_next_envelope_is_not_sent_ahead() {
-    let (first, mut second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
+    let first = envelope_to("a@b.example");
+    let mut second = envelope_to("b@b.example");
     second.content.size = 1 << 40;
     let server = Server::offering(&["PIPELINING", "SIZE 1000000"]);
     let (shown, seen) = with(server, async |mut session| {

@@ -76,7 +76,8 @@ impl Session {
                     return Ok(Outcome::Refused(refusal));
                 }
                 if !self.has_room_for(envelope) {
-                    (self.state, self.full) = (state, true);
+                    self.state = state;
+                    self.full = true;
                     return Err(SessionError::Unusable);
                 }
                 let group = self.begin(state, envelope).await?;

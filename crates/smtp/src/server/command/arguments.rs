@@ -25,7 +25,8 @@ pub(super) fn path<'a>(rest: &'a str, keyword: &str) -> Option<(&'a str, &'a str
 
 /// The end of the path: the first `>` outside quotes.
 fn closing_bracket(inner: &str) -> Option<usize> {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     inner.bytes().position(|octet| {
         let ends = octet == b'>' && !quoted;
         quoted ^= octet == b'"' && !escaped;

@@ -20,7 +20,8 @@ pub(super) fn normalise(line: &[u8]) -> Result<String, CommandError> {
     let line = String::from_utf8_lossy(line).replace('\t', " ");
     let line = line.trim_matches([' ', '\r', '\n', '\0']);
     let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
-    let (verb, rest) = (verb.to_ascii_uppercase(), rest.trim_start());
+    let verb = verb.to_ascii_uppercase();
+    let rest = rest.trim_start();
     let is_garbled = |c: char| c.is_control() || c == char::REPLACEMENT_CHARACTER;
     let arguments = match verb.as_str() {
         // A header field: what follows is a message or an HTTP request, and must not be executed.
@@ -86,7 +87,9 @@ fn is_dispensable(key: &str, value: &str) -> bool {
 
 /// Splits `text` at spaces outside quotes, comments and angle brackets.
 fn words(text: &str) -> Vec<&str> {
-    let (mut quoted, mut escaped, mut depth) = (false, false, 0_usize);
+    let mut quoted = false;
+    let mut escaped = false;
+    let mut depth = 0_usize;
     let is_separator = |c: char| {
         match c {
             _ if std::mem::take(&mut escaped) => {}
@@ -114,7 +117,9 @@ enum Token {
 
 /// The characters of `path` without its comments. `None` if a quote or a comment does not close.
 fn tokens(path: &str) -> Option<Vec<Token>> {
-    let (mut tokens, mut quoted, mut comments) = (Vec::new(), false, 0_usize);
+    let mut tokens = Vec::new();
+    let mut quoted = false;
+    let mut comments = 0_usize;
     let mut chars = path.chars();
     while let Some(c) = chars.next() {
         match c {
@@ -150,10 +155,12 @@ fn mailbox(path: &str) -> Option<String> {
 /// The text in the innermost angle brackets, if there are any.
 fn without_name(path: &[Token]) -> Option<&[Token]> {
     let mut parts = path.splitn(2, |token| *token == Token::Bare('>'));
-    let (before, after) = (parts.next()?, parts.next().unwrap_or_default());
+    let before = parts.next()?;
+    let after = parts.next().unwrap_or_default();
     let is_padding = |token: &Token| matches!(token, Token::Bare('>' | ' ' | ',' | ';'));
     let mut parts = before.rsplitn(2, |token| *token == Token::Bare('<'));
-    let (inner, name) = (parts.next()?, parts.next().unwrap_or_default());
+    let inner = parts.next()?;
+    let name = parts.next().unwrap_or_default();
     let is_list = name.contains(&Token::Bare('@')) && name.contains(&Token::Bare(','));
     (!is_list && after.iter().all(is_padding)).then_some(inner)
 }

@@ -121,7 +121,8 @@ where
         let answer = self.handler.mail(&sender).await;
         let reply = self.carry_out(answer).await?;
         if is_positive(self.run_hook(Stage::Mail, &reply).await?) {
-            (self.errors, self.idle_commands) = (0, 0);
+            self.errors = 0;
+            self.idle_commands = 0;
             let deadline = Instant::now() + self.settings.limits.message;
             self.transaction.open(sender, deadline);
         }

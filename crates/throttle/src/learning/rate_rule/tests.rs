@@ -51,8 +51,11 @@ impl Run {
         mut accepts: impl FnMut(Seconds) -> bool,
         mut count: impl FnMut(&mut Replies, bool),
     ) -> Self {
-        let (mut pace, mut replies) = (Pace::default(), Replies::default());
-        let (mut tokens, mut reported_at, mut answered) = (0.0_f64, 0.0, 0);
+        let mut pace = Pace::default();
+        let mut replies = Replies::default();
+        let mut tokens = 0.0_f64;
+        let mut reported_at = 0.0;
+        let mut answered = 0;
         let mut attempts: Vec<(Seconds, bool)> = Vec::new();
         for now in (0..(length / step) as u32).map(|count| f64::from(count) * step) {
             while let Some((at, is_accepted)) =
@@ -88,7 +91,8 @@ impl Run {
     #[track_caller]
     fn check(&self, time: Range<Seconds>, limit: f64, min_used: f64, max_refused: f64) {
         let within = self.attempts.iter().filter(|(at, _)| time.contains(at));
-        let (all, accepted) = (within.clone().count(), within.filter(|(_, is)| *is).count());
+        let all = within.clone().count();
+        let accepted = within.filter(|(_, is)| *is).count();
         let used = 100.0 * accepted as f64 / (limit * (time.end - time.start));
         let refused = 100.0 * (all - accepted) as f64 / all as f64;
         let found = format!(
@@ -113,7 +117,8 @@ fn bucket(rate: impl Fn(Seconds) -> f64) -> impl FnMut(Seconds) -> bool {
 
 /// Accepts `count` in any second, and then nothing for `closure`.
 fn closing(count: usize, closure: Seconds) -> impl FnMut(Seconds) -> bool {
-    let (mut accepted, mut opens_at) = (VecDeque::new(), 0.0);
+    let mut accepted = VecDeque::new();
+    let mut opens_at = 0.0;
     move |now| {
         while accepted.front().is_some_and(|at| now - at >= 1.0) {
             accepted.pop_front();
@@ -128,10 +133,12 @@ fn closing(count: usize, closure: Seconds) -> impl FnMut(Seconds) -> bool {
 
 /// Accepts `count` in each window of `length`.
 fn windows(count: u32, length: Seconds) -> impl FnMut(Seconds) -> bool {
-    let (mut window, mut used) = (0.0, 0);
+    let mut window = 0.0;
+    let mut used = 0;
     move |now| {
         if (now / length).floor() > window {
-            (window, used) = ((now / length).floor(), 0);
+            window = (now / length).floor();
+            used = 0;
         }
         used += 1;
         used <= count
@@ -146,8 +153,8 @@ fn halved_and_restored(now: Seconds) -> f64 {
 fn it_follows_a_limit_that_changes_and_ignores_noise() {
     for (noise, used, refused) in [(0.0, 85.0, 2.0), (0.01, 80.0, 3.0)] {
         for (seed, step) in [(2, 0.01), (4, 0.04)] {
-            let (mut random, mut bucket) =
-                (StdRng::seed_from_u64(seed), bucket(halved_and_restored));
+            let mut random = StdRng::seed_from_u64(seed);
+            let mut bucket = bucket(halved_and_restored);
             let run =
                 Run::new(360.0, step, BOUNDS, |now| !random.random_bool(noise) && bucket(now));
             for from in [60.0, 180.0, 300.0] {
@@ -211,7 +218,8 @@ fn the_rate_grows_only_while_mail_waits_for_it() {
 
 #[test]
 fn a_cut_is_forgotten_after_a_day() {
-    let (mut pace, nothing) = (Pace::default(), Replies::default());
+    let mut pace = Pace::default();
+    let nothing = Replies::default();
     pace.observe(Replies { refused: 20, ..nothing }, BOUNDS, 0.0);
     pace.observe(Replies { passed: 1, ..nothing }, BOUNDS, 1.0);
     pace.forget_old(DAY);

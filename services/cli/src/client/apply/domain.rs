@@ -85,7 +85,8 @@ impl WantedDomain {
     }
 
     fn add(&self) -> Step {
-        let (tenant, name) = (self.tenant.clone(), self.name.to_string());
+        let tenant = self.tenant.clone();
+        let name = self.name.to_string();
         let words = format!("domain {name} of tenant {tenant}");
         let fields = json!({ "tenant": tenant, "domain": name });
         let return_path_label = self.label.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -101,7 +102,9 @@ impl WantedDomain {
     fn set_return_path(&self, own: &SendingDomain) -> Option<Step> {
         let label = Some(self.label.as_ref()?.to_string())
             .filter(|label| *label != own.return_path_label)?;
-        let (tenant, name, revision) = (own.tenant.clone(), own.name.clone(), own.revision);
+        let tenant = own.tenant.clone();
+        let name = own.name.clone();
+        let revision = own.revision;
         let words = format!("return path of domain {name} of tenant {tenant}: {label}.{name}");
         let fields = json!({ "tenant": tenant, "domain": name, "return_path_label": label });
         Some(Step::new(
@@ -113,7 +116,8 @@ impl WantedDomain {
     }
 
     fn rotate(&self, revision: u64) -> Step {
-        let (tenant, name) = (self.tenant.clone(), self.name.to_string());
+        let tenant = self.tenant.clone();
+        let name = self.name.to_string();
         let words = format!("DKIM keys of domain {name} of tenant {tenant}");
         let fields = json!({ "tenant": tenant, "domain": name, "dkim": true });
         let dkim = Some(self.dkim.clone());
@@ -122,7 +126,8 @@ impl WantedDomain {
 
     fn set_tracking_host(&self, own_label: &str) -> Option<Step> {
         let label = self.tracking_label.clone().filter(|label| label != own_label)?;
-        let (tenant, name) = (self.tenant.clone(), self.name.to_string());
+        let tenant = self.tenant.clone();
+        let name = self.name.to_string();
         let host = if label.is_empty() { "none".to_owned() } else { format!("{label}.{name}") };
         let words = format!("tracking host of domain {name} of tenant {tenant}: {host}");
         let fields = json!({ "tenant": tenant, "domain": name, "tracking_label": label });
@@ -171,7 +176,9 @@ impl Kind for WantedDomain {
     }
 
     fn remove(known: &SendingDomain) -> Step {
-        let (tenant, name, revision) = (known.tenant.clone(), known.name.clone(), known.revision);
+        let tenant = known.tenant.clone();
+        let name = known.name.clone();
+        let revision = known.revision;
         let words = format!("domain {name} of tenant {tenant}, with its DKIM keys");
         let fields = json!({ "tenant": tenant, "domain": name });
         Step::new(Sign::Remove, words, fields, RemoveDomainRequest { tenant, name, revision })

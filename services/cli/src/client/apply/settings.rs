@@ -82,7 +82,8 @@ impl WantedSettings {
         let is_off = |(toggle, switch): &(&Toggle, Switch)| {
             toggle.key == BOUNCE_MAIL.key && *switch == Switch::Off
         };
-        let (quotas, without_bounce_mail) = (self.quotas, self.toggles.iter().any(is_off));
+        let quotas = self.quotas;
+        let without_bounce_mail = self.toggles.iter().any(is_off);
         let words = format!(
             "tenant {name}{}{}",
             quotas.map(|quotas| format!(": {}", shown(&quotas))).unwrap_or_default(),
@@ -115,8 +116,8 @@ impl WantedSettings {
         if let Some(quotas) = self.quotas.filter(|quotas| *quotas != own.quotas.unwrap_or_default())
         {
             let others = if quotas == Quotas::default() { "" } else { ", and no others" };
-            let (shown, settings) =
-                (shown(&quotas), Tenant { quotas: Some(quotas), ..Tenant::default() });
+            let shown = shown(&quotas);
+            let settings = Tenant { quotas: Some(quotas), ..Tenant::default() };
             change(
                 "quotas",
                 format!(": {shown}{others}"),

@@ -116,7 +116,8 @@ impl WantedSources {
         if self.is_empty() {
             return Ok(Vec::new());
         }
-        let (mut api, mut steps) = (client.sources(), Vec::new());
+        let mut api = client.sources();
+        let mut steps = Vec::new();
         let sources = api.list_sources(ListSourcesRequest {}).await?.into_inner().sources;
         let known = api.list_pools(ListPoolsRequest {}).await?.into_inner();
         for step in self.sources.iter().flat_map(|wanted| diff(wanted, &sources)) {
@@ -249,6 +250,7 @@ fn set_rules(rules: Vec<PoolRule>) -> Step {
     let line = |rule: &PoolRule| format!("\n    {}: {}", rule.pool, conditions(rule));
     let lines: String =
         if rules.is_empty() { " none".into() } else { rules.iter().map(line).collect() };
-    let (words, fields) = (format!("pool rules:{lines}"), json!({ "pool_rules": rules.len() }));
+    let words = format!("pool rules:{lines}");
+    let fields = json!({ "pool_rules": rules.len() });
     Step::new(Sign::Change, words, fields, SetPoolRulesRequest { rules, revision: 0 })
 }

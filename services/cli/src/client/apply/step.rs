@@ -43,7 +43,8 @@ pub(super) fn diff<'a, K: Kind<Known: 'a> + 'a>(
     wanted: impl IntoIterator<Item = &'a K>,
     known: impl IntoIterator<Item = &'a K::Known>,
 ) -> Vec<Step> {
-    let (mut surplus, mut steps) = (Vec::from_iter(known), Vec::new());
+    let mut surplus = Vec::from_iter(known);
+    let mut steps = Vec::new();
     for wanted in wanted {
         let found = surplus.iter().position(|known| wanted.is(known));
         steps.extend(wanted.set(found.map(|index| surplus.remove(index))));

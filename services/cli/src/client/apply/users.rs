@@ -60,7 +60,8 @@ impl WantedUsers {
 }
 
 fn read(raw: RawUser) -> anyhow::Result<SetUserRequest> {
-    let (address, role) = (Address::accept(&raw.address).context("address")?, Role::from(raw.role));
+    let address = Address::accept(&raw.address).context("address")?;
+    let role = Role::from(raw.role);
     let tenant: Tenant =
         raw.tenant.as_deref().unwrap_or(Tenant::OPERATOR).parse().context("tenant")?;
     ensure!(

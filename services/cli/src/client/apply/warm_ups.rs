@@ -23,7 +23,8 @@ pub(super) fn warm_up(raw: RawWarmUp) -> anyhow::Result<SetWarmUpRequest> {
     let source: Source = raw.source.parse().map_err(|why| anyhow::anyhow!("source: {why}"))?;
     let schedule = raw.schedule.map(Schedule::new).transpose();
     let schedule = schedule.map_err(|why| anyhow::anyhow!("schedule: {why}"))?;
-    let (schedule, first_stage) = (schedule.unwrap_or_default(), raw.first_stage.unwrap_or(1));
+    let schedule = schedule.unwrap_or_default();
+    let first_stage = raw.first_stage.unwrap_or(1);
     let stages = schedule.stages();
     ensure!((1..=stages).contains(&first_stage), "first_stage: must be from 1 to {stages}");
     Ok(SetWarmUpRequest {

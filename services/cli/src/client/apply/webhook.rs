@@ -33,7 +33,8 @@ pub(super) fn read(
         let name: KeyName = name.parse().with_context(|| format!("{at}.name"))?;
         let settings: Settings = table.try_into().with_context(|| at.clone())?;
         let settings = settings.read(directory).with_context(|| at.clone())?;
-        let (tenant, name) = (tenant.to_string(), name.to_string());
+        let tenant = tenant.to_string();
+        let name = name.to_string();
         let webhook = AddWebhookRequest { tenant, name: name.clone(), settings: Some(settings) };
         let is_new = webhooks.insert(name, webhook).is_none();
         ensure!(is_new, "{at}.name: is listed twice; give each webhook its own");
@@ -82,7 +83,8 @@ impl Kind for AddWebhookRequest {
     }
 
     fn remove(known: &Webhook) -> Step {
-        let (tenant, name) = (known.tenant.clone(), known.name.clone());
+        let tenant = known.tenant.clone();
+        let name = known.name.clone();
         let words = format!("webhook {name} of tenant {tenant}, with its waiting requests");
         let fields = json!({ "tenant": tenant, "webhook": name });
         Step::new(Sign::Remove, words, fields, RemoveWebhookRequest { tenant, name })

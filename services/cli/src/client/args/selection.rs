@@ -67,7 +67,8 @@ pub(crate) fn suspension_line(suspension: &Suspension, zone: &TimeZone) -> Strin
     let until = time_in(suspension.until.as_ref(), zone).unwrap_or_default();
     let part = suspension.accepted_until.map_or("", |_| "a backlog of ");
     let line = format!("{part}{} suspended until {until}", words(&selection));
-    let (by, reason) = (&suspension.by, &suspension.reason);
+    let by = &suspension.by;
+    let reason = &suspension.reason;
     escape_line(&match (suspension.by_tenant, by.is_empty()) {
         // Anybody can give any name.
         (true, _) => format!("{line} by {by}: {reason} (tenant's key)"),

@@ -79,7 +79,9 @@ fn exception(record: &DnsRecord) -> Option<String> {
 }
 
 fn headline(domain: &SendingDomain) -> Page {
-    let (name, tenant, state) = (&domain.name, &domain.tenant, state(domain));
+    let name = &domain.name;
+    let tenant = &domain.tenant;
+    let state = state(domain);
     let since = local_time(domain.since.as_ref(), "");
     let headline = format!("{name} of tenant {tenant}: {state} since {since}");
     let mut page = Page::new();
@@ -106,7 +108,8 @@ pub(crate) fn findings(domain: &SendingDomain) -> Page {
     let warnings = domain.warnings.iter().map(|record| ("warning".to_owned(), record));
     let mut table = Table::new(["STATUS", "TYPE", "NAME"].map(Column::Text));
     for (status, record) in checked.chain(warnings) {
-        let (kind, name) = (Cell::new(&record.r#type), Cell::new(&record.name));
+        let kind = Cell::new(&record.r#type);
+        let name = Cell::new(&record.name);
         table.row([Cell::state(&status), kind, name]);
         if record.status() != RecordStatus::Ok {
             table.note(Column::Text("expected"), &record.value);

@@ -38,7 +38,8 @@ pub(super) async fn run(args: &ReportsArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn page(summary: &DmarcSummary) -> Page {
-    let (reports, days) = (plural(summary.reports, "report"), plural(summary.days.into(), "day"));
+    let reports = plural(summary.reports, "report");
+    let days = plural(summary.days.into(), "day");
     let mut page = Page::new();
     page.text(&format!("{} of tenant {}: {reports} in {days}", summary.domain, summary.tenant));
     page.text(&format!("Report address: {}", summary.report_address));

@@ -131,7 +131,8 @@ async fn list(common: &CommonArgs) -> anyhow::Result<ExitCode> {
 
 /// Releases suspended mail. Exit codes: 0 done, 2 refused or not suspended, 75 try again later.
 pub(crate) async fn resume(args: &ResumeArgs) -> anyhow::Result<ExitCode> {
-    let (for_good, args) = (args.for_good, &args.mail);
+    let for_good = args.for_good;
+    let args = &args.mail;
     let request =
         ResumeRequest { selection: Some(args.selection.selection(&args.provider)), for_good };
     let call = async |client: &ApiClient| client.operations().resume(request).await;
@@ -163,7 +164,8 @@ fn resumed_line(resumed: &ResumeResponse) -> String {
 
 /// Makes deferred mail due. Exit codes: 0 done, 2 refused, 75 try again later.
 pub(crate) async fn retry(args: &RetryArgs) -> anyhow::Result<ExitCode> {
-    let (id, args) = (args.id.clone(), &args.mail);
+    let id = args.id.clone();
+    let args = &args.mail;
     let selection = args.selection.selection(&args.provider);
     let call = async |client: &ApiClient| match id {
         Some(id) => {

@@ -101,7 +101,8 @@ fn warnings(
         }));
     }
     for gap in &coverage.gaps {
-        let (since, until) = (local(gap.since), local(gap.until));
+        let since = local(gap.since);
+        let until = local(gap.until);
         warnings.push(format!("the log has a gap: it lacks events from {since} to {until}"));
     }
     warnings

@@ -27,7 +27,8 @@ pub(crate) async fn run(args: &UsageArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn sentence(usage: &Usage) -> String {
-    let (tenant, used) = (&usage.tenant, usage.messages_today);
+    let tenant = &usage.tenant;
+    let used = usage.messages_today;
     match usage.quotas.unwrap_or_default().messages_per_day {
         0 => format!("{tenant} has no daily quota"),
         quota => format!(

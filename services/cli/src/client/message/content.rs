@@ -52,7 +52,8 @@ fn show(content: &KeptContent, part: Option<Part>, output: Output) -> anyhow::Re
         None => output.message(content, print_text)?,
     }
     if content.is_truncated {
-        let (kept, size) = (content.raw.len(), content.size_bytes);
+        let kept = content.raw.len();
+        let size = content.size_bytes;
         print_stderr(format!("only the first {kept} of {size} bytes are kept"));
     }
     Ok(())
@@ -61,7 +62,8 @@ fn show(content: &KeptContent, part: Option<Part>, output: Output) -> anyhow::Re
 /// Prints the subject, the attachments, and the text. Prints the HTML if there is no text.
 fn print_text(content: &KeptContent) -> anyhow::Result<()> {
     use Column::{Number, Text};
-    let (id, until) = (&content.message_id, content.kept_until.as_ref());
+    let id = &content.message_id;
+    let until = content.kept_until.as_ref();
     let mut page = Page::new();
     page.text(&format!("message {id}, kept until {}", local_time(until, "-")));
     page.text(&format!("subject: {}", content.subject));

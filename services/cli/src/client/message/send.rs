@@ -124,7 +124,8 @@ pub struct SendArgs {
 pub(crate) async fn run(args: &SendArgs) -> anyhow::Result<ExitCode> {
     let request = request(args).map_err(refused)?;
     let recipients = args.recipients.as_deref().map(|file| read_recipients(file, &request));
-    let (recipients, output) = (recipients.transpose().map_err(refused)?, args.common.output);
+    let recipients = recipients.transpose().map_err(refused)?;
+    let output = args.common.output;
     let send = async |client: &ApiClient| {
         let exit_code = match &recipients {
             Some(recipients) => send_to_all(client, &request, recipients, output).await?,

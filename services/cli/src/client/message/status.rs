@@ -65,7 +65,9 @@ fn to_text(response: &GetResponse, zone: &TimeZone) -> Page {
                 Cell::new(event_details(event, zone)),
             ]);
         }
-        let (recipient, state, id) = (&job.recipient, state(job.state), &job.job_id);
+        let recipient = &job.recipient;
+        let state = state(job.state);
+        let id = &job.job_id;
         let title = format!("{recipient}  {state}  (job {id})");
         page.text("").toned(Tone::of(&state), &title).table(&table);
     }

@@ -47,7 +47,8 @@ fn print_receipt(receipt: &ErasureReceipt) -> anyhow::Result<()> {
         };
         table.row([&store.store, &state, &store.detail].map(Cell::new));
     }
-    let (keys, tenant) = (receipt.recipient_keys.join(", "), &receipt.tenant);
+    let keys = receipt.recipient_keys.join(", ");
+    let tenant = &receipt.tenant;
     let at = local_time(receipt.erased_at.as_ref(), "?");
     let title = format!("Erasure of key {keys} from tenant {tenant} at {at}");
     Page::new().text(&title).table(&table).print()

@@ -25,7 +25,8 @@ pub(crate) async fn run(args: &WhoamiArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn to_text(caller: &Caller) -> String {
-    let (name, tenant) = (&caller.key_name, &caller.tenant);
+    let name = &caller.key_name;
+    let tenant = &caller.tenant;
     match caller.role() {
         Role::Unspecified => {}
         Role::Operator => return format!("{name}; role operator"),

@@ -69,7 +69,8 @@ fn table(sources: &[CheckSourceResponse]) -> Table {
                 CheckResult::NearLimit => Cell::toned(Tone::Warning, "near the limit"),
                 CheckResult::Unknown | CheckResult::Unspecified => Cell::new("unknown"),
             };
-            let (name, check) = (Cell::new(&source.source), Cell::new(&finding.check));
+            let name = Cell::new(&source.source);
+            let check = Cell::new(&finding.check);
             table.row([name, check, result, Cell::new(&finding.found)]);
             if !finding.remedy.is_empty() {
                 table.note(Prose("remedy"), &finding.remedy);

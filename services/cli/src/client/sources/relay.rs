@@ -144,7 +144,8 @@ async fn username(client: &ApiClient, args: &SetArgs) -> Result<String, Status> 
 }
 
 async fn put_to_use(client: &ApiClient, args: &SetArgs) -> Result<String, Status> {
-    let (known, name) = (pool::list(client).await?, &args.name);
+    let known = pool::list(client).await?;
+    let name = &args.name;
     let only = |source: &str| {
         let source = source.to_owned();
         vec![PoolMember { source, weight: 1 }]
@@ -162,7 +163,8 @@ async fn put_to_use(client: &ApiClient, args: &SetArgs) -> Result<String, Status
             "Mail with {conditions} goes through {name}, unless an earlier rule matches."
         ));
     } else if let Some(after) = args.fallback_after {
-        (default.fallback, default.fallback_after) = (name.clone(), after.try_into().ok());
+        default.fallback = name.clone();
+        default.fallback_after = after.try_into().ok();
         format!("Mail of the default pool goes through {name} if it is not delivered in time.")
     } else if args.all_mail {
         default.sources = only(name);

@@ -105,7 +105,8 @@ async fn change(
     edit: impl FnOnce(&mut Vec<PoolRule>) -> Result<(), Status>,
 ) -> Result<(), Status> {
     let known = pool::list(client).await?;
-    let (mut rules, revision) = (known.rules, known.revision);
+    let mut rules = known.rules;
+    let revision = known.revision;
     edit(&mut rules)?;
     let request = SetPoolRulesRequest { rules, revision };
     client.sources().set_pool_rules(request).await.map(drop)

@@ -86,7 +86,8 @@ pub(super) fn summary(warm_up: &WarmUp) -> String {
 }
 
 fn show(warm_up: &WarmUp) -> anyhow::Result<()> {
-    let (stage, stages) = (warm_up.first_stage, warm_up.schedule.len());
+    let stage = warm_up.first_stage;
+    let stages = warm_up.schedule.len();
     let cap = warm_up.schedule.get(stage.saturating_sub(1) as usize);
     print(format!(
         "{} is warming up. Each provider begins at stage {stage} of {stages}, with {} messages a day.",

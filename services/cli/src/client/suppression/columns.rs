@@ -17,9 +17,12 @@ pub(super) fn write<'a>(page: impl Iterator<Item = &'a Suppression>) -> anyhow::
     let mut lines = csv::Writer::from_writer(Vec::new());
     for known in page {
         let scope = print::scope(known);
-        let (reason, since) = (print::reason(known), print::at(&known.since));
-        let (until, detail) = (print::at(&known.expires_at), &model::escape_line(&known.detail));
-        let (email, list) = (&known.recipient, &known.list);
+        let reason = print::reason(known);
+        let since = print::at(&known.since);
+        let until = print::at(&known.expires_at);
+        let detail = &model::escape_line(&known.detail);
+        let email = &known.recipient;
+        let list = &known.list;
         let line = [email, &scope, list, &reason, &since, &until, detail];
         lines.write_record(line).context("write a line of CSV")?;
     }

@@ -32,7 +32,9 @@ pub(super) fn time(text: &str) -> Option<Timestamp> {
 /// As Go and Ruby print it: "2026-01-02 03:04:05.678 +0100 CET".
 fn with_offset(text: &str) -> Option<Timestamp> {
     let mut words = text.split(' ');
-    let (date, time, offset) = (words.next()?, words.next()?, words.next()?);
+    let date = words.next()?;
+    let time = words.next()?;
+    let offset = words.next()?;
     format!("{date}T{time}{offset}").parse().ok()
 }
 

@@ -125,7 +125,8 @@ fn messages(
     addresses: Addresses,
     args: &ImportArgs,
 ) -> impl Iterator<Item = ImportSuppressionsRequest> + Send + use<> {
-    let (tenant, all_tenants) = (args.of.tenant.clone(), args.scope.all_tenants);
+    let tenant = args.of.tenant.clone();
+    let all_tenants = args.scope.all_tenants;
     let dry_run = args.dry_run;
     let mut addresses = addresses;
     // An empty file makes one request too, so that the server checks the key.

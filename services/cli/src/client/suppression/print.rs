@@ -58,7 +58,8 @@ fn stopped_mail(known: &Suppression) -> String {
 
 /// One suppression on a line: "all mail  hard bounce  since 2026-01-31T12:00:00Z".
 fn line(known: &Suppression) -> String {
-    let (mail, reason) = (stopped_mail(known), reason(known).replace('_', " "));
+    let mail = stopped_mail(known);
+    let reason = reason(known).replace('_', " ");
     let since = local_time(known.since.as_ref(), "");
     let mut text = format!("{mail}  {reason}  since {since}");
     if known.expires_at.is_some() {
@@ -139,7 +140,8 @@ pub(super) fn why(address: &str, known: &WhySuppressedResponse, now: Timestamp) 
     }
     let bounces = known.soft_bounces.iter().flat_map(|all| &all.bounces);
     for bounce in bounces {
-        let (at, event) = (local_time(bounce.at.as_ref(), ""), &bounce.event_id);
+        let at = local_time(bounce.at.as_ref(), "");
+        let event = &bounce.event_id;
         let _ = write!(text, "\n  soft bounce {at}  event {event}");
     }
     text

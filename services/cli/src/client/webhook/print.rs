@@ -67,7 +67,8 @@ fn kinds(webhook: &Webhook) -> String {
 fn remarks(webhook: &Webhook) -> Vec<String> {
     let Webhook { name, tenant, detail, .. } = webhook;
     let command = |verb: &str| format!("postrider webhook {verb} {name} --tenant {tenant}");
-    let (state, since) = (state(webhook), local_time(webhook.since.as_ref(), "-"));
+    let state = state(webhook);
+    let since = local_time(webhook.since.as_ref(), "-");
     let mut remarks = Vec::new();
     match webhook.state() {
         WebhookState::Failing => remarks.push(format!(

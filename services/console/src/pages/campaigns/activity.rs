@@ -29,7 +29,8 @@ pub(super) fn cards(
 }
 
 fn hours(visit: &Visit, report: &Report<'_>, hours: &[CampaignHour]) -> Option<Card> {
-    let (first, last) = (hours.first()?.start?.seconds, hours.last()?.start?.seconds);
+    let first = hours.first()?.start?.seconds;
+    let last = hours.last()?.start?.seconds;
     let length = (last - first) / HOUR + 1;
     let mut series = vec![("Delivered", Tone::Info)];
     if hours.iter().any(|hour| hour.opens + hour.clicks > 0) {

@@ -35,7 +35,8 @@ pub(super) struct Campaign {
 
 impl Campaign {
     pub(super) fn new(visit: &Visit, row: StatisticsRow, suspensions: &[Suspension]) -> Self {
-        let (name, start) = (row.campaign, row.campaign_start.unwrap_or_default());
+        let name = row.campaign;
+        let start = row.campaign_start.unwrap_or_default();
         let holds = |it: &Selection| {
             let is_all_bulk = it.campaign.is_empty()
                 && it.domain.is_empty()
@@ -79,7 +80,8 @@ impl Campaign {
 
     /// `pace` is in deliveries per second.
     pub(super) fn progress(&self, visit: &Visit, pace: f64) -> Card {
-        let (all, waiting) = (self.counts.accepted, self.waiting());
+        let all = self.counts.accepted;
+        let waiting = self.waiting();
         let ended = all.saturating_sub(waiting);
         let share =
             format!("{} of {} ({})", number(ended), count(all, "message"), percent(ended, all));
@@ -137,7 +139,8 @@ mod tests {
             .suspensions
             .push(Suspension { by: model::Order::GUARD.into(), ..Suspension::default() });
         assert_eq!(campaign.state(), State::Paused);
-        (campaign.counts.queued, campaign.counts.cancelled) = (0, 600);
+        campaign.counts.queued = 0;
+        campaign.counts.cancelled = 600;
         assert_eq!(campaign.state(), State::Cancelled);
     }
 }

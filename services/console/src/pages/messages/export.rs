@@ -34,8 +34,8 @@ pub(crate) async fn csv(visit: Visit) -> Outcome {
 /// The values under [`HEADER`].
 fn line(entry: LogEntry) -> Vec<String> {
     let state = short(entry.state().as_str_name(), "JOB_STATE_");
-    let (message, event) =
-        (entry.message.unwrap_or_default(), entry.state_event.unwrap_or_default());
+    let message = entry.message.unwrap_or_default();
+    let event = entry.state_event.unwrap_or_default();
     let class = Some(event.bounce_class()).filter(|class| *class != BounceClass::Unspecified);
     vec![
         utc(entry.accepted_at),

@@ -22,7 +22,8 @@ pub(super) struct Found {
 
 pub(super) async fn find(visit: &Visit) -> Result<Found, Status> {
     let readings = readings(visit)?;
-    let (mut tried, mut answer) = (0, SearchResponse::default());
+    let mut tried = 0;
+    let mut answer = SearchResponse::default();
     while tried < readings.len() && answer.entries.is_empty() && answer.next_page_token.is_empty() {
         let request = readings[tried].request.clone();
         let request =
@@ -64,7 +65,8 @@ fn limit_time(
     calendar: &Calendar<'_>,
     request: &mut SearchRequest,
 ) -> Result<(), Status> {
-    let (day, range) = (visit.text("day"), visit.text("range"));
+    let day = visit.text("day");
+    let range = visit.text("range");
     if !day.is_empty() {
         calendar.limit(request, "day", &day)?;
     } else if let Some(range) = RANGES.into_iter().find(|(name, ..)| *name == range) {

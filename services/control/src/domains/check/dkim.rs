@@ -23,8 +23,8 @@ pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &s
         let advice = "there are several records, and receivers may use any of them; keep only the one printed here";
         return Finding::wrong(found, advice);
     };
-    let (key, wanted) =
-        (tag(text, "p").unwrap_or_default(), tag(expected, "p").unwrap_or_default());
+    let key = tag(text, "p").unwrap_or_default();
+    let wanted = tag(expected, "p").unwrap_or_default();
     let is_pkcs1 = key_type(expected) == "rsa" && wanted.get(RSA_HEADER_LEN..) == Some(&key);
     let mistake = if key == wanted || is_pkcs1 {
         mistake_in_tags(text, expected)

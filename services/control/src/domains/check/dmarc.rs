@@ -58,7 +58,8 @@ fn judge(policy: &str, found: Vec<String>, expected: &str) -> Finding {
 
 /// How to add our report address to `policy`, unless it has it. A policy works without it.
 fn without_reports(policy: &str, expected: &str) -> Option<String> {
-    let (ours, theirs) = (tag(expected, "rua")?, tag(policy, "rua").unwrap_or_default());
+    let ours = tag(expected, "rua")?;
+    let theirs = tag(policy, "rua").unwrap_or_default();
     // An address can end in a size limit: "!10m".
     let is_ours =
         |uri: &str| uri.split('!').next().is_some_and(|uri| uri.trim().eq_ignore_ascii_case(&ours));

@@ -150,7 +150,8 @@ async fn dkim_tags_are_read_as_receivers_do() {
 async fn a_dmarc_policy_may_come_from_a_parent_domain() {
     use RecordStatus::{Missing, Ok, Unknown, Wrong};
     let name = "_dmarc.news.shop.example";
-    let (policy, strict) = ("v=DMARC1; p=none", "v=DMARC1; p=none; adkim=s");
+    let policy = "v=DMARC1; p=none";
+    let strict = "v=DMARC1; p=none; adkim=s";
     for (zone, status, advice) in [
         (vec![(name, policy)], Ok, ""),
         (vec![("_dmarc.shop.example", policy)], Ok, ""),

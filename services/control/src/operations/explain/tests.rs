@@ -73,8 +73,8 @@ fn explain(case: &Case<'_>) -> (Cause, Option<i64>, Explanation) {
 
 #[test]
 fn a_greylisted_message_waits_for_its_next_attempt() {
-    let (status, last) =
-        (JobStatus::default(), last(Some("4.7.1 Greylisted, try again later"), Some(5)));
+    let status = JobStatus::default();
+    let last = last(Some("4.7.1 Greylisted, try again later"), Some(5));
     let (cause, expected, explained) =
         explain(&Case { due_at: Some(at(5)), ..case(&status, &last) });
     assert_eq!((cause, expected), (Cause::Retry, Some(5)));
@@ -97,7 +97,8 @@ fn planned_and_postponed_messages_get_different_explanations() {
 
 #[test]
 fn a_postponed_message_names_the_reason_that_the_worker_stored() {
-    let (status, last) = (JobStatus::default(), last(None, None));
+    let status = JobStatus::default();
+    let last = last(None, None);
     let due_at = |minute, reason| {
         explain(&Case { due_at: Some(at(minute)), postponed_for: reason, ..case(&status, &last) })
     };
@@ -123,7 +124,8 @@ fn a_message_behind_a_limit_says_which() {
         ..ProviderTraffic::default()
     };
     let held = HeldJob { waiting: 120, pace: 1.0, ..HeldJob::default() };
-    let (status, last) = (JobStatus::default(), last(None, None));
+    let status = JobStatus::default();
+    let last = last(None, None);
     let (cause, expected, explained) =
         explain(&Case { held: Some(&held), provider: Some(&provider), ..case(&status, &last) });
     assert_eq!((cause, expected), (Cause::Turn, Some(25)));
@@ -134,10 +136,12 @@ fn a_message_behind_a_limit_says_which() {
 
 #[test]
 fn the_timer_of_a_waitlist_is_no_forecast() {
-    let (status, last) = (JobStatus::default(), last(None, None));
+    let status = JobStatus::default();
+    let last = last(None, None);
     let backlog = TopRow { waiting: 600, sent: 60, ..TopRow::default() };
     let waiting = |backlog, has_workers| {
-        let (due_at, is_on_waitlist) = (Some(at(59)), true);
+        let due_at = Some(at(59));
+        let is_on_waitlist = true;
         let (cause, expected, _) =
             explain(&Case { due_at, is_on_waitlist, backlog, has_workers, ..case(&status, &last) });
         (cause, expected)
@@ -155,7 +159,8 @@ fn a_postponed_message_is_expected_after_the_backlog() {
         ..ProviderTraffic::default()
     };
     let backlog = TopRow { waiting: 600, ..TopRow::default() };
-    let (status, last) = (JobStatus::default(), last(None, None));
+    let status = JobStatus::default();
+    let last = last(None, None);
     let (_, expected, _) = explain(&Case {
         due_at: Some(at(2)),
         provider: Some(&provider),
@@ -200,7 +205,8 @@ fn the_remedy_for_a_backlog_fits_the_class_and_the_connections() {
     let remedy = |class, connections| {
         let provider = ProviderTraffic { waiting: 40, connections, ..ProviderTraffic::default() };
         let last = Event { class, ..last(None, None) };
-        let (status, held) = (JobStatus::default(), HeldJob::default());
+        let status = JobStatus::default();
+        let held = HeldJob::default();
         let (_, _, explained) =
             explain(&Case { held: Some(&held), provider: Some(&provider), ..case(&status, &last) });
         explained.remedy
@@ -218,7 +224,9 @@ fn a_failed_connection_is_no_deferral_by_the_provider() {
         limit: Limit::CircuitBreaker.into(),
         ..ProviderTraffic::default()
     };
-    let (status, last, held) = (JobStatus::default(), last(None, None), HeldJob::default());
+    let status = JobStatus::default();
+    let last = last(None, None);
+    let held = HeldJob::default();
     let (_, _, explained) =
         explain(&Case { held: Some(&held), provider: Some(&provider), ..case(&status, &last) });
     assert_eq!(explained.waits_for, "A connection to google. The last attempt failed.");
@@ -227,7 +235,8 @@ fn a_failed_connection_is_no_deferral_by_the_provider() {
 
 #[test]
 fn the_explanation_says_when_no_worker_runs() {
-    let (status, last) = (JobStatus::default(), last(None, None));
+    let status = JobStatus::default();
+    let last = last(None, None);
     let (cause, _, explained) = explain(&Case { has_workers: false, ..case(&status, &last) });
     assert_eq!(cause, Cause::NoWorker);
     assert!(explained.remedy.contains("postrider delivery"), "{explained:?}");
@@ -247,7 +256,8 @@ fn the_explanation_says_how_to_end_a_suspension() {
         by: "ann".into(),
         reason: "TSS04".into(),
     });
-    let (status, last) = (JobStatus::default(), last(None, None));
+    let status = JobStatus::default();
+    let last = last(None, None);
     let suspended = || Case { suspension: Some(Arc::clone(&order)), ..case(&status, &last) };
     let (cause, expected, explained) = explain(&suspended());
     assert_eq!((cause, expected), (Cause::Suspended, Some(60)));

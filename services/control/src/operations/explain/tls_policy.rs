@@ -12,13 +12,15 @@ fn stopped(event: &Event) -> Option<&Hop> {
 /// Names the policy, and what failed.
 pub(super) fn meaning(event: &Event) -> Option<String> {
     let hop = stopped(event)?;
-    let (policy, failure) = (&hop.tls_policy, &hop.tls_policy_failure);
+    let policy = &hop.tls_policy;
+    let failure = &hop.tls_policy_failure;
     Some(format!("The TLS policy \"{policy}\" forbids sending: {failure}."))
 }
 
 /// What to do about it. `retry` is the command that retries the domain's mail.
 pub(super) fn remedy(event: &Event, is_tenant: bool, retry: &str) -> Option<String> {
-    let (hop, domain) = (stopped(event)?, event.recipient.domain());
+    let hop = stopped(event)?;
+    let domain = event.recipient.domain();
     let way_out = match hop.tls_policy.as_str() {
         _ if is_tenant => "If it cannot wait, ask the operator.".to_owned(),
         "required" => {

@@ -13,7 +13,9 @@ fn hour(hours: f64) -> Timestamp {
 
 /// The problems at `now` of 382 messages that were accepted at hour 0, and expire at hour 72.
 fn found(class: Class, state: State, order: Option<Order>, now: f64) -> Vec<Problem> {
-    let (tenant, domain, campaign) = ("acme".into(), "gmail.com".into(), "spring".into());
+    let tenant = "acme".into();
+    let domain = "gmail.com".into();
+    let campaign = "spring".into();
     let mail = Mail { tenant, domain, campaign, class };
     let mut snapshot = Snapshot { as_of: hour(now), ..Snapshot::of_workers(1) };
     snapshot.count.waiting =
@@ -77,10 +79,14 @@ fn a_pause_says_how_many_wait_until_when_and_what_to_do() {
 
 /// The problems at hour `now` of so many deferred `jobs` from hour 1, whose `provider` has just failed.
 fn deferred_by(provider: ProviderTraffic, jobs: u64, now: f64) -> Vec<(String, Severity)> {
-    let (tenant, domain, campaign) = ("acme".into(), "mx.example".into(), String::new());
+    let tenant = "acme".into();
+    let domain = "mx.example".into();
+    let campaign = String::new();
     let mail = Mail { tenant, domain, campaign, class: Class::Transactional };
     let mut snapshot = Snapshot { as_of: hour(now), ..Snapshot::of_workers(1) };
-    let (state, oldest, expires_at) = (State::Deferred, hour(1.0), hour(73.0));
+    let state = State::Deferred;
+    let oldest = hour(1.0);
+    let expires_at = hour(73.0);
     snapshot.count.waiting = vec![Waiting { mail, state, jobs, oldest, expires_at }];
     snapshot.reports.traffic =
         vec![Traffic { domain: "mx.example".into(), provider: "mx".into(), ..Traffic::default() }];

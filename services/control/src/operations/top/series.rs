@@ -19,7 +19,8 @@ const UNKNOWN: &str = "unknown";
 impl Snapshot {
     /// The waiting mail by provider, class and reason.
     pub(in crate::operations) fn series(&self, suspensions: &[Arc<Order>]) -> WaitingSeries {
-        let (providers, suspensions) = (self.provider_names(), Suspensions::new(suspensions));
+        let providers = self.provider_names();
+        let suspensions = Suspensions::new(suspensions);
         let attempts = self.attempts();
         // Without any series, an empty queue would look like a count that failed.
         let empty =
@@ -44,7 +45,8 @@ impl Snapshot {
             let labels = [label.unwrap_or(UNKNOWN).into(), waiting.mail.class.to_string(), reason];
             let age = self.as_of.duration_since(waiting.oldest).try_into().unwrap_or_default();
             let (jobs, oldest) = series.entry(labels).or_default();
-            (*jobs, *oldest) = (*jobs + waiting.jobs, Duration::max(*oldest, age));
+            *jobs += waiting.jobs;
+            *oldest = Duration::max(*oldest, age);
         }
         series
     }
@@ -56,8 +58,10 @@ impl Snapshot {
         others: &[Arc<Order>],
     ) -> (u64, u64) {
         let ended = Suspensions::new(ended);
-        let (providers, others) = (self.provider_names(), Suspensions::new(others));
-        let (mut released, mut suspended) = (0, 0);
+        let providers = self.provider_names();
+        let others = Suspensions::new(others);
+        let mut released = 0;
+        let mut suspended = 0;
         for waiting in &self.count.waiting {
             let mail = &waiting.mail;
             let provider = providers.get(&*mail.domain).copied().unwrap_or_default();

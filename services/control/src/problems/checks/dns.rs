@@ -34,7 +34,9 @@ impl Checks {
 
     /// Checks the names that the records of sending domains point to.
     async fn published(&self, names: &Publishing) -> Option<Vec<Problem>> {
-        let (dns, spf, host) = (&self.checker.dns, &names.spf_include, &names.return_path_host);
+        let dns = &self.checker.dns;
+        let spf = &names.spf_include;
+        let host = &names.return_path_host;
         let (texts, ipv4, ipv6) = tokio::join!(dns.txt(spf), dns.ipv4(host), dns.ipv6(host));
         let has_spf = match texts {
             Answer::Found(texts) => {

@@ -16,7 +16,8 @@ pub(super) fn of_domains(directory: &Directory<DirectoryRecord>) -> Vec<Problem>
     let records = directory.list(&domain_prefix(None));
     let domains = records.iter().filter_map(|(_, record)| record.value.as_ref().ok()?.domain());
     let degraded = domains.filter(|domain| domain.state == DomainState::Degraded).map(|domain| {
-        let (name, tenant) = (&domain.name, &domain.tenant);
+        let name = &domain.name;
+        let tenant = &domain.tenant;
         let faults = Vec::from_iter(domain.faults.iter().map(|fault| fault.text.as_str()));
         let summary =
             format!("The DNS records of {name} are no longer right: {}", faults.join("; "));
@@ -108,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_webhook_is_a_problem_while_it_fails_and_for_a_week_after_a_loss() {
-        let (then, tenant) = (Timestamp::UNIX_EPOCH, "acme".parse().unwrap());
+        let then = Timestamp::UNIX_EPOCH;
+        let tenant = "acme".parse().unwrap();
         let mut webhook = StoredWebhook {
             tenant,
             name: "shop".parse().unwrap(),

@@ -53,7 +53,8 @@ impl fmt::Display for Channel {
 impl Notifier {
     /// The tenants that are told of `problem` on `channel`.
     pub(super) fn readers(&self, channel: Channel, problem: &Problem) -> Vec<Tenant> {
-        let (owner, operator) = (problem.tenant.clone(), Tenant::operator());
+        let owner = problem.tenant.clone();
+        let operator = Tenant::operator();
         if channel.is_subject_of(problem) {
             return Vec::new();
         }
@@ -160,7 +161,8 @@ mod tests {
         let channels = |problem: Problem| {
             Vec::from_iter(Channel::ALL.into_iter().filter(|it| !it.is_subject_of(&problem)))
         };
-        let (pager, stuck) = (WEBHOOK_FAILS.about("pager", ""), MAIL_STUCK.about("", ""));
+        let pager = WEBHOOK_FAILS.about("pager", "");
+        let stuck = MAIL_STUCK.about("", "");
         assert_eq!(channels(pager.of(Tenant::operator())), [Channel::Mail, Channel::Slack]);
         assert_eq!(channels(stuck.clone().of(Tenant::operator())), [Channel::Slack]);
         assert_eq!(channels(stuck.of("acme".parse().unwrap())), Channel::ALL);

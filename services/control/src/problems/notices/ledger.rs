@@ -164,7 +164,8 @@ fn write_notice(ledger: &mut NoticeLedger, news: Vec<Option<News>>, now: i64) {
         };
         part.push(problem.clone());
         tracked.is_closed = matches!(change, Change::Ended);
-        (tracked.problem, tracked.told_at) = (Some(problem), now);
+        tracked.problem = Some(problem);
+        tracked.told_at = now;
     }
     // The subject and Slack show only the first.
     notice.begun.sort_by_key(|problem| std::cmp::Reverse((rank(problem), problem.severity)));

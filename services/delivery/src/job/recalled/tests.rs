@@ -93,7 +93,8 @@ fn jobs_that_are_postponed_again_bring_no_others_back() {
 
 #[test]
 fn many_causes_share_the_room() {
-    let (mut world, mut others) = (World::new(1), Vec::new());
+    let mut world = World::new(1);
+    let mut others = Vec::new();
     while world.recalls.has_room() {
         others.push(world.recalls.demand(&"DB-h0".into(), Tag::of(&others.len())));
     }

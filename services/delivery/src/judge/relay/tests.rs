@@ -89,7 +89,8 @@ fn a_refusal_of_every_message_bounces_none_and_blames_nobody() {
     let mut relay = Relay::new();
     for stage in [MailFrom, RcptTo, Data, EndOfData] {
         for line in [UNKNOWN, DEAD, SPAM, "554 5.2.2 Mailbox full", "550 5.2.1 Account disabled"] {
-            (relay.stage, relay.answers) = (stage, RelayAnswers::default());
+            relay.stage = stage;
+            relay.answers = RelayAnswers::default();
             relay.says(99, OK);
             for number in (0..10).cycle().take(100) {
                 let event = relay.says(number, line);

@@ -46,7 +46,8 @@ impl SendRate {
         self.sum = self.sum * left + sent / elapsed.as_secs_f64() * (1.0 - left);
         self.weight = self.weight * left + (1.0 - left);
         if self.jobs_per_second() < MIN_RATE {
-            (self.sum, self.weight) = (0.0, 0.0);
+            self.sum = 0.0;
+            self.weight = 0.0;
         }
     }
 

@@ -23,7 +23,8 @@ fn webhook() -> StoredWebhook {
 
 /// A checkpoint of this `second`, after batch 50 and request 70. In each of the `outboxes`, 3 requests wait since 500.
 fn checkpoint(second: i64, outboxes: &[WebhookId]) -> WebhookCheckpoint {
-    let (now, stored_at) = (Some(timestamp_to_wire(at(second))), Some(timestamp_to_wire(at(500))));
+    let now = Some(timestamp_to_wire(at(second)));
+    let stored_at = Some(timestamp_to_wire(at(500)));
     let backlog = WebhookBacklog { requests: 3, number: 60, stored_at, occurred_at: stored_at };
     WebhookCheckpoint {
         taken_at: now,
@@ -51,7 +52,8 @@ fn gap(last: &WebhookCheckpoint, present: &Present) -> Option<(i64, Loss, u64)> 
 
 #[test]
 fn a_request_that_is_gone_at_its_age_has_expired() {
-    let (own, other) = ([webhook().id], [WebhookId::fresh()]);
+    let own = [webhook().id];
+    let other = [WebhookId::fresh()];
     let last = checkpoint(600, &own);
     assert_eq!(gap(&last, &present(1400, &[])), None, "it was sent");
     assert_eq!(gap(&last, &present(1500, &own)), None, "it still waits");
@@ -90,8 +92,8 @@ fn a_missing_checkpoint_is_a_gap_unless_the_service_has_never_run() {
     for (created_at, last_number, expected) in [(1, 0, None), (700, 0, lost), (1, 71, lost)] {
         let mut present = present(800, &[]);
         present.events_begin.1 = at(1);
-        (present.outboxes_created_at, present.checkpoint.last_number) =
-            (at(created_at), last_number);
+        present.outboxes_created_at = at(created_at);
+        present.checkpoint.last_number = last_number;
         assert_eq!(gap(&WebhookCheckpoint::default(), &present), expected);
     }
 }

@@ -18,7 +18,8 @@ impl Draft {
         let mut violations = Violations::default();
         self.warnings.extend(form.warning.take());
         let mut personal = Personal::new(form, self.content, &mut violations);
-        let (recipients, labels) = (&mut self.recipients, &self.labels);
+        let recipients = &mut self.recipients;
+        let labels = &self.labels;
         let add = |index, address: &Address| personal.add(index, address, labels, config);
         self.requested.retain(recipients, add, &mut violations);
         self.content = personal.template.bytes.clone();
@@ -46,7 +47,8 @@ impl Draft {
     /// Replaces the template of a personalized message by one with tracked links.
     pub(crate) fn set_template(&mut self, template: Template) {
         if let Some(personal) = &mut self.personal {
-            (self.content, self.is_tracked) = (template.bytes.clone(), template.is_tracked);
+            self.content = template.bytes.clone();
+            self.is_tracked = template.is_tracked;
             personal.template = template;
         }
     }

@@ -92,7 +92,8 @@ impl Personal {
         labels: &Labels,
         config: &Config,
     ) -> Result<(), String> {
-        let (form, variables) = (&self.source.form, &self.template.variables);
+        let form = &self.source.form;
+        let variables = &self.template.variables;
         let given = &form.personalizations[index];
         if let Some(first) = self.readers.get(address) {
             let problem = "is listed again with other contents; send this copy in another call";
@@ -157,7 +158,8 @@ impl Personal {
 
     /// The parts of a recipient's copy that are its own. `labels` are those of the message.
     pub(super) fn copy(&self, address: &Address, labels: &Labels) -> Option<OwnCopy> {
-        let (form, checked) = (&self.source.form, &mut Violations::default());
+        let form = &self.source.form;
+        let checked = &mut Violations::default();
         let given = &form.personalizations[self.readers.get(address)?.index];
         Some(OwnCopy::build(form, given, labels, &self.template.variables, checked))
     }

@@ -65,7 +65,8 @@ impl LargeTenants {
 
     pub(super) fn set_storage(&self, status: &ClusterStatus) {
         let mut known = self.0.write();
-        (known.usage, known.storage) = (status.fullness, status.smallest_storage);
+        known.usage = status.fullness;
+        known.storage = status.smallest_storage;
     }
 
     /// Finds the large tenants, forever. `configured` are the tenants that need no record in the `directory`.

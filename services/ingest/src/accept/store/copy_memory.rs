@@ -110,7 +110,8 @@ mod tests {
     async fn only_a_few_bulk_jobs_are_stored_at_a_time() {
         for (class, expected) in [(Class::Bulk, MAX_BULK_JOBS), (Class::Transactional, 8 << 10)] {
             let memory = CopyMemory::with_kib_per_stream(8 << 10);
-            let (copies, mut permits) = (memory.for_message(), Vec::new());
+            let copies = memory.for_message();
+            let mut permits = Vec::new();
             let next = || copies.acquire(copies.weight(class, 1 << 10), "a stream".to_owned());
             while let Ok(permit) = timeout(Duration::from_secs(60), next()).await {
                 permits.push(permit);
@@ -121,8 +122,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stuck_stream_delays_no_other() {
-        let (memory, large) = (CopyMemory::with_kib_per_stream(8 << 10), 8 << 20);
-        let (mailing, other) = (memory.for_message(), memory.for_message());
+        let memory = CopyMemory::with_kib_per_stream(8 << 10);
+        let large = 8 << 20;
+        let mailing = memory.for_message();
+        let other = memory.for_message();
         let take = async |copies: &Copies<'_>, stream: &str| {
             let acquiring = copies.acquire(large, stream.to_owned());
             timeout(Duration::from_secs(60), acquiring).await

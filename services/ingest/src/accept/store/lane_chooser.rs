@@ -64,7 +64,8 @@ impl LaneLoad {
         let Some(before) = before else {
             return;
         };
-        let (jobs, left) = (backlog.jobs as f64, backlog.left.saturating_sub(before.left) as f64);
+        let jobs = backlog.jobs as f64;
+        let left = backlog.left.saturating_sub(before.left) as f64;
         let seconds = backlog.at.saturating_duration_since(before.at).as_secs_f64();
         let rate = (left / seconds).min(MAX_RATE);
         if rate > self.rate || before.jobs as f64 >= MIN_LONG_BACKLOG {
@@ -249,7 +250,8 @@ mod tests {
 
         /// How many of `count` it admits now.
         fn admitted(&mut self, tenant: &str, domain: &str, count: u64) -> u64 {
-            let (tenant, domain) = (tenant.parse().unwrap(), domain.parse().unwrap());
+            let tenant = tenant.parse().unwrap();
+            let domain = domain.parse().unwrap();
             let admitted = (0..count).filter(|_| self.load.admits(&tenant, &domain, self.now));
             admitted.count() as u64
         }

@@ -70,7 +70,10 @@ pub(super) fn all_listed(field: &str, texts: &[String], violations: &mut Violati
 
 /// Splits `text` at each comma that follows an address. Any other comma belongs to a name: "Lee, Ann <ann@example.com>".
 fn split(text: &str) -> impl Iterator<Item = &str> {
-    let (mut is_quoted, mut is_escaped, mut comments, mut has_address) = (false, false, 0, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+    let mut comments = 0;
+    let mut has_address = false;
     let pieces = text.split(move |c| {
         match c {
             _ if is_escaped => is_escaped = false,

@@ -51,7 +51,8 @@ pub(super) fn content(
     shown: &Shown,
     violations: &mut Violations,
 ) -> Option<Content> {
-    let (mut inline, mut attached) = (Vec::new(), Vec::new());
+    let mut inline = Vec::new();
+    let mut attached = Vec::new();
     let mut invited = None;
     for (index, attachment) in parts.attachments.iter().enumerate() {
         let field = format!("parts.attachments[{index}]");
@@ -119,7 +120,8 @@ fn file(
         violations.add(id_at, problem);
         return None;
     }
-    let (content_type, filename) = (content_type?, filename?);
+    let content_type = content_type?;
+    let filename = filename?;
     if filename.is_empty() && content_id.is_empty() {
         violations.add(format!("{field}.filename"), "is missing; give the file a name");
         return None;

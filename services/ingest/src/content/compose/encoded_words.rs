@@ -29,7 +29,8 @@ struct Piece<'a> {
 
 fn pieces(text: &str) -> Vec<Piece<'_>> {
     let mut pieces = Vec::new();
-    let (mut word_end, mut at) = (0, 0);
+    let mut word_end = 0;
+    let mut at = 0;
     while let Some(found) = text[at..].find("=?") {
         let begin = at + found;
         let Some(word) = encoded_word(&text[begin..]) else {
@@ -56,7 +57,9 @@ fn plain(source: &str) -> Piece<'_> {
 /// The encoded-word that `text` begins with: `=?charset?encoding?data?=`.
 fn encoded_word(text: &str) -> Option<Piece<'_>> {
     let mut parts = text.strip_prefix("=?")?.splitn(3, '?');
-    let (charset, encoding, rest) = (parts.next()?, parts.next()?, parts.next()?);
+    let charset = parts.next()?;
+    let encoding = parts.next()?;
+    let rest = parts.next()?;
     let length = end_of_data(rest.as_bytes())? + "?=".len();
     // The decoders find the closing `?=` themselves.
     let mut data = MessageStream::new(&rest.as_bytes()[..length]);

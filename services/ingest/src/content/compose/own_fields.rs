@@ -107,7 +107,8 @@ pub(crate) fn fields_at<'a>(
         if is_option(name.as_bytes()) {
             continue;
         }
-        let (name_at, value_at) = (format!("{path}.name"), format!("{path}.value"));
+        let name_at = format!("{path}.name");
+        let value_at = format!("{path}.value");
         let Some(header_name) = violations.check(name_at.as_str(), check_name(name)) else {
             continue;
         };

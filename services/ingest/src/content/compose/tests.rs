@@ -17,8 +17,8 @@ fn parts() -> MessageParts {
 }
 
 fn composed(parts: &MessageParts) -> Result<String, String> {
-    let (id, now) =
-        (MessageId::from_bytes([7; 16]), Timestamp::from_second(1_700_000_000).unwrap());
+    let id = MessageId::from_bytes([7; 16]);
+    let now = Timestamp::from_second(1_700_000_000).unwrap();
     let mut violations = Violations::default();
     let made = compose(parts, id, now, &mut violations);
     let made = violations.finish(made).map_err(|status| status.message().to_owned())?;

@@ -90,13 +90,14 @@ fn missing_fields_are_added() {
 fn a_scheduled_message_gets_its_send_time_unless_it_is_signed() {
     let planned = |header: &str| {
         let at = Timestamp::from_second(1_700_000_000).unwrap();
-        let (raw, id) = (format!("From: a@example.com\r\n{header}\r\nhi\r\n"), [7; 16]);
+        let raw = format!("From: a@example.com\r\n{header}\r\nhi\r\n");
+        let id = [7; 16];
         let made =
             canonicalise(raw.as_bytes(), None, MessageId::from_bytes(id), Dated::Scheduled(at));
         String::from_utf8(made.unwrap().bytes).unwrap()
     };
-    let (written, sent) =
-        ("Date: Fri, 10 Nov 2023 09:00:00 +0100\r\n", "Date: Tue, 14 Nov 2023 22:13:20 +0000\r\n");
+    let written = "Date: Fri, 10 Nov 2023 09:00:00 +0100\r\n";
+    let sent = "Date: Tue, 14 Nov 2023 22:13:20 +0000\r\n";
     let made = planned(written);
     assert!(made.contains(sent) && !made.contains(written), "{made}");
     let signed = planned(&format!("DKIM-Signature: v=1\r\n{written}"));
@@ -177,7 +178,8 @@ fn mbox_lines_before_a_message_are_skipped() {
 
 #[test]
 fn a_sloppy_header_section_is_repaired() {
-    let (from, added) = ("From: a@x.example\r\n", "From: sender@own.example\r\n");
+    let from = "From: a@x.example\r\n";
+    let added = "From: sender@own.example\r\n";
     for (raw, expected) in [
         ("", format!("{added}\r\n")),
         ("hello", format!("{added}\r\nhello\r\n")),

@@ -205,7 +205,8 @@ impl Messages {
 impl BodyReader {
     /// Refuses a message above the limit. `subject` begins the sentence.
     fn too_large(&self, subject: &str) -> Status {
-        let (max_bytes, remedy) = (self.max_bytes, self.remedy);
+        let max_bytes = self.max_bytes;
+        let remedy = self.remedy;
         let problem =
             format!("{subject} more than this server's limit of {max_bytes} bytes; {remedy}");
         status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem)

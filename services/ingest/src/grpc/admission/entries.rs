@@ -62,7 +62,8 @@ pub(super) const IMPORT: Shape = &[field(3, "addresses", 5000, &[])];
 
 /// Counts the entries of `message`. Refuses it if a field has too many.
 pub(super) fn count(message: &[u8], shape: Shape) -> Result<usize, Refusal> {
-    let (mut total, mut violations) = (0, Violations::default());
+    let mut total = 0;
+    let mut violations = Violations::default();
     if let Err((field, problem)) = Entries::default().count(message, shape, &mut total) {
         violations.add(field, problem);
     }

@@ -85,7 +85,8 @@ fn submission(
     options: ContentOptions,
     idempotency_key: String,
 ) -> SubmitRequest {
-    let (recipient, labels) = (mail.details.recipient, mail.details.labels);
+    let recipient = mail.details.recipient;
+    let labels = mail.details.labels;
     let raw = renewed(raw, options.needs_to.then_some(recipient.as_str()));
     let first = (RESEND_TAG.to_owned(), mail.job.to_string());
     SubmitRequest {

@@ -18,7 +18,8 @@ pub(super) struct Schemas {
 
 impl Schemas {
     pub(super) fn for_requests(requests: impl Iterator<Item = MessageDescriptor>) -> Self {
-        let (mut in_requests, mut open): (_, Vec<_>) = (HashSet::new(), requests.collect());
+        let mut in_requests = HashSet::new();
+        let mut open: Vec<_> = requests.collect();
         while let Some(message) = open.pop() {
             if in_requests.insert(message.full_name().to_owned()) {
                 open.extend(
@@ -119,7 +120,8 @@ impl Schemas {
     }
 
     fn enumeration(&mut self, values: &EnumDescriptor) -> Value {
-        let (file, name) = (values.parent_file(), schema_name(values.full_name()));
+        let file = values.parent_file();
+        let name = schema_name(values.full_name());
         let names: Vec<String> = values.values().filter_map(|it| short_name(&it)).collect();
         let meanings = values.values().filter_map(|value| {
             Some(format!("- `{}`: {}", short_name(&value)?, comment(&file, value.path())?))

@@ -14,7 +14,8 @@ type Issuer = CertifiedIssuer<'static, KeyPair>;
 type Certificate = CertificateDer<'static>;
 
 fn authority(name: &str, above: Option<&Issuer>) -> Issuer {
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     match above {
@@ -70,7 +71,8 @@ fn each_usage_matches_only_its_own_place_in_the_chain() {
 
 #[test]
 fn a_copy_of_the_issuer_beside_a_forged_certificate_is_refused() {
-    let (issuer, forger) = (authority("issuer", None), authority("forger", None));
+    let issuer = authority("issuer", None);
+    let forger = authority("forger", None);
     let records = [record([2, 1, 1], issuer.der())];
     let forged = server(&forger, |_| {});
     assert_eq!(verify(&records, &[&forged, forger.der(), issuer.der()]), Err(Untrusted));
@@ -98,7 +100,8 @@ fn names_and_dates_count_only_for_an_issuer() {
         (named("*.test", &[]), Err(NameMismatch)),
         (named("mx.a.test", &["mx.b.test"]), Err(NameMismatch)),
     ] {
-        let (by_issuer, by_key) = (record([2, 0, 1], issuer.der()), record([3, 1, 1], &own));
+        let by_issuer = record([2, 0, 1], issuer.der());
+        let by_key = record([3, 1, 1], &own);
         let chain = [&own, issuer.der()];
         assert_eq!(verify(std::slice::from_ref(&by_issuer), &chain), expected);
         assert_eq!(verify(&[by_issuer, by_key], &chain), Ok(()));
@@ -108,7 +111,8 @@ fn names_and_dates_count_only_for_an_issuer() {
 #[test]
 fn unusable_records_and_weaker_digests_are_ignored() {
     let issuer = authority("issuer", None);
-    let (own, other) = (server(&issuer, |_| {}), server(&issuer, |_| {}));
+    let own = server(&issuer, |_| {});
+    let other = server(&issuer, |_| {});
     let good = record([3, 1, 1], &own);
     let like_good = |usage, selector, matching| Tlsa { usage, selector, matching, ..good.clone() };
     let mut records = [(0, 1, 1), (1, 1, 1), (4, 1, 1), (3, 2, 1), (3, 1, 3), (3, 1, 2), (3, 1, 0)]

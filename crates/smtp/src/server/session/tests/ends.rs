@@ -73,7 +73,8 @@ async fn stalled_messages_time_out() {
 #[tokio::test(start_paused = true)]
 async fn slow_content_times_out() {
     let send = async |gap| {
-        let (mut settings, mut mailroom) = (settings(), Mailroom::default());
+        let mut settings = settings();
+        let mut mailroom = Mailroom::default();
         settings.limits.pace = ByteSize(1);
         let (told, _) = serve_with(settings, &mut mailroom, async |mut client| {
             client.begin("ann").await;
@@ -163,7 +164,8 @@ async fn a_draining_session_finishes_its_message() {
     let drain = async {
         let _ = ordered.await;
     };
-    let (settings, mut mailroom) = (settings(), Mailroom::default());
+    let settings = settings();
+    let mut mailroom = Mailroom::default();
     let (told, served) = tokio::join!(script, serve(far, &settings, &mut mailroom, drain));
     assert_eq!(told, "421 4.3.2 shutting down");
     assert_eq!(served.unwrap(), Ended::Drained);
@@ -183,7 +185,8 @@ async fn a_session_that_is_to_end_does_not_wait_for_an_idle_client() {
     let drain = async {
         let _ = ordered.await;
     };
-    let (settings, mut mailroom) = (settings(), Mailroom::default());
+    let settings = settings();
+    let mut mailroom = Mailroom::default();
     let (told, served) = tokio::join!(script, serve(far, &settings, &mut mailroom, drain));
     assert_eq!(told, "421 4.3.2 shutting down");
     assert_eq!(served.unwrap(), Ended::Drained);

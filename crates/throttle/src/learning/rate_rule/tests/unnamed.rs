@@ -34,7 +34,8 @@ fn a_limit_that_closes_after_an_excess_is_found() {
 
 #[test]
 fn a_limit_is_found_behind_noise() {
-    let (mut random, mut bucket) = (StdRng::seed_from_u64(1), bucket(|_| 50.0));
+    let mut random = StdRng::seed_from_u64(1);
+    let mut bucket = bucket(|_| 50.0);
     let run = Run::unnamed(f64::INFINITY, |now| !random.random_bool(0.2) && bucket(now));
     run.check(60.0..360.0, 50.0, 70.0, 33.0);
 }
@@ -76,7 +77,8 @@ fn greylisting_is_no_limit() {
 
 #[test]
 fn one_tenants_refused_mail_slows_no_other() {
-    let (good, bad) = ("acme".parse().unwrap(), "globex".parse().unwrap());
+    let good = "acme".parse().unwrap();
+    let bad = "globex".parse().unwrap();
     // The refusals end whenever the rate falls, like those of a limit.
     let bounds = Bounds { ceiling: CEILING, ..BOUNDS };
     let run = Run::counting(120.0, 0.02, bounds, bucket(|_| 50.0), |replies, is_accepted| {
@@ -90,7 +92,8 @@ fn one_tenants_refused_mail_slows_no_other() {
 
 #[test]
 fn a_limit_that_only_one_tenant_has_met_binds_no_other() {
-    let (first, other) = ("globex".parse().unwrap(), "acme".parse().unwrap());
+    let first = "globex".parse().unwrap();
+    let other = "acme".parse().unwrap();
     let bounds = Bounds { start: Some(CEILING), ceiling: CEILING };
     let replies = |tenant, passed: u32, refused: u32| {
         let mut replies = Replies { passed: passed + refused, ..Replies::default() };
@@ -100,7 +103,8 @@ fn a_limit_that_only_one_tenant_has_met_binds_no_other() {
         replies
     };
     for is_other_refused in [false, true] {
-        let (mut pace, mut now) = (Pace::default(), 0.0);
+        let mut pace = Pace::default();
+        let mut now = 0.0;
         // Half of the mail is refused, except during a trial.
         while pace.unnamed.limit().is_none() {
             now += 1.0;

@@ -188,7 +188,8 @@ gmail       12340     12m       300             0            0     20  our rate 
             ..TopRow::default()
         };
         assert_eq!(limit(&row, now), "the last attempt failed 3m ago: Connection refused");
-        (row.failed_at, row.detail) = (None, String::new());
+        row.failed_at = None;
+        row.detail = String::new();
         assert_eq!(limit(&row, now), "the last attempt failed");
     }
 }

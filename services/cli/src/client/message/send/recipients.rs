@@ -59,7 +59,8 @@ impl Recipients {
         let mut rows = self.rows.iter().peekable();
         std::iter::from_fn(move || {
             let first_line = line(rows.peek()?);
-            let (mut call, mut bytes) = (Vec::new(), 0);
+            let mut call = Vec::new();
+            let mut bytes = 0;
             while let Some(row) =
                 rows.next_if(|_| call.len() < CALL_RECIPIENTS && bytes < CALL_BYTES)
             {
@@ -82,14 +83,16 @@ impl Recipients {
 
     /// The server finds a repeated address only within one call.
     fn remove_repeated(&mut self) -> anyhow::Result<()> {
-        let (mut firsts, mut is_kept) = (HashMap::new(), Vec::new());
+        let mut firsts = HashMap::new();
+        let mut is_kept = Vec::new();
         for (index, row) in self.rows.iter().enumerate() {
             let address = row[self.address_column].trim();
             let first = *firsts.entry(address).or_insert(index);
             is_kept.push(first == index || address.is_empty());
             let first = &self.rows[first];
             if !is_kept[index] && self.personalization(first) != self.personalization(row) {
-                let (first, second) = (line(first), line(row));
+                let first = line(first);
+                let second = line(row);
                 bail!("lines {first} and {second} have different values for {address}; keep one");
             }
         }

@@ -98,7 +98,8 @@ impl<'a> Term<'a> {
 
     /// Guesses what the author meant.
     fn correction(&self) -> String {
-        let (qualifier, value) = (self.qualifier, self.value);
+        let qualifier = self.qualifier;
+        let value = self.value;
         let bare = &self.text[qualifier.len()..];
         let address = bare.split('/').next().unwrap_or_default().parse();
         let renamed = match (self.name.as_str(), address) {

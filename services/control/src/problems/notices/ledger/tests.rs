@@ -16,7 +16,8 @@ fn problem(name: &str) -> Problem {
 /// The notices of the first `seconds`, if the problems at each time are the words of `listed`.
 fn notices(seconds: i64, listed: impl Fn(i64) -> String) -> Vec<String> {
     const START: i64 = 1_800_000_000;
-    let (mut ledger, mut lines) = (NoticeLedger::default(), Vec::new());
+    let mut ledger = NoticeLedger::default();
+    let mut lines = Vec::new();
     for time in (0..seconds).step_by(5) {
         let names = listed(time);
         let current: Vec<Problem> = names.split_whitespace().map(problem).collect();
@@ -99,7 +100,8 @@ fn a_tenant_cannot_crowd_out_the_installation() {
 
 /// Whether the problem `name` of globex is told, if it begins after all `others`.
 fn is_told_after(mut others: Vec<Problem>, name: &str) -> bool {
-    let (mut ledger, mut told) = (NoticeLedger::default(), Vec::new());
+    let mut ledger = NoticeLedger::default();
+    let mut told = Vec::new();
     advance(&mut ledger, &others, |_| true, 100);
     let late = Problem { tenant: "globex".into(), ..problem(name) };
     others.push(late.clone());
@@ -129,7 +131,8 @@ fn a_full_ledger_does_not_repeat_a_missed_outage() {
     let missed = TrackedProblem { gone_at: 900, told_at: 120, ..seen(&problem("nats"), 100) };
     let warning = |n: u32| Problem { tenant: format!("t{n}"), ..problem(&format!("link{n}")) };
     let current = Vec::from_iter((0..300).map(warning));
-    let (mut ledger, mut ended) = (NoticeLedger::default(), 0);
+    let mut ledger = NoticeLedger::default();
+    let mut ended = 0;
     for now in (900..1200).step_by(5) {
         add_missed(&mut ledger, &missed);
         advance(&mut ledger, &current, |_| true, now);
@@ -141,7 +144,8 @@ fn a_full_ledger_does_not_repeat_a_missed_outage() {
 #[test]
 fn a_missed_outage_is_told_once() {
     let missed = TrackedProblem { gone_at: 900, told_at: 120, ..seen(&problem("nats"), 100) };
-    let (mut ledger, mut told) = (NoticeLedger::default(), Vec::new());
+    let mut ledger = NoticeLedger::default();
+    let mut told = Vec::new();
     for now in (900..2000).step_by(5) {
         add_missed(&mut ledger, &missed);
         advance(&mut ledger, &[], |_| true, now);

@@ -40,7 +40,8 @@ impl OwnCopy {
         variables: &[Variable],
         violations: &mut Violations,
     ) -> Self {
-        let (room, missing) = (Some(TEXTS_LIMIT), HashSet::new());
+        let room = Some(TEXTS_LIMIT);
+        let missing = HashSet::new();
         let mut filler = Filler { form, given, room, missing, violations };
         let subject = filler.subject();
         let reply_to = filler.reply_to();
@@ -73,7 +74,8 @@ struct Filler<'a> {
 
 impl<'a> Filler<'a> {
     fn subject(&mut self) -> Option<String> {
-        let (shared, own) = (self.form.subject.as_ref()?, &self.given.subject);
+        let shared = self.form.subject.as_ref()?;
+        let own = &self.given.subject;
         let subject = if own.is_empty() { shared } else { own };
         self.spend(subject.len())?;
         self.fill(&decoded(subject))
@@ -87,7 +89,8 @@ impl<'a> Filler<'a> {
 
     /// The header fields, each with its path in the request.
     fn headers(&mut self) -> Vec<(String, HeaderField)> {
-        let (form, given) = (self.form, self.given);
+        let form = self.form;
+        let given = self.given;
         let name = |field: &HeaderField| field.name.to_ascii_lowercase();
         let replaced: HashSet<String> = given.headers.iter().map(name).collect();
         let shared = form.fields.iter().filter(|(_, field)| !replaced.contains(&name(field)));
@@ -159,7 +162,8 @@ impl<'a> Filler<'a> {
     /// Fills in one line of text, in one pass. `None` after a violation.
     fn fill(&mut self, text: &str) -> Option<String> {
         let form = self.form;
-        let (mut filled, mut copied) = (String::with_capacity(text.len()), 0);
+        let mut filled = String::with_capacity(text.len());
+        let mut copied = 0;
         for (place, placeholder) in form.placeholders.find(text.as_bytes()) {
             let value = self.value(placeholder)?;
             self.spend(value.len())?;
@@ -176,7 +180,8 @@ impl<'a> Filler<'a> {
     }
 
     fn value(&mut self, placeholder: &str) -> Option<&'a str> {
-        let (own, defaults) = (&self.given.values, &self.form.default_values);
+        let own = &self.given.values;
+        let defaults = &self.form.default_values;
         let value = own.get(placeholder).or_else(|| defaults.get(placeholder));
         if value.is_none() && self.missing.insert(placeholder.to_owned()) {
             let problem = "is missing; give it here, or in default_values";

@@ -211,7 +211,8 @@ fn check_braces(
     let names: BTreeSet<&str> = names.collect();
     let mut warning = None;
     for name in names.into_iter().take(PLACEHOLDERS_LIMIT) {
-        let (word, all) = (format!("{{{{{name}}}}}"), placeholders.all());
+        let word = format!("{{{{{name}}}}}");
+        let all = placeholders.all();
         if all.iter().any(|placeholder| placeholder.contains(&word)) {
             continue;
         }

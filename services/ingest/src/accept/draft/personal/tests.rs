@@ -27,7 +27,8 @@ fn request(mut fields: Value) -> SubmitRequest {
 
 fn check(fields: Value) -> Result<Draft, String> {
     let config = Config::try_from(RawConfig::default()).unwrap();
-    let (tenant, now) = ("acme".parse().unwrap(), Timestamp::UNIX_EPOCH);
+    let tenant = "acme".parse().unwrap();
+    let now = Timestamp::UNIX_EPOCH;
     let draft = Draft::check(request(fields), &tenant, &config, now, 0, &Origin::Api);
     draft.map_err(|refusal| refusal.message().to_owned())
 }
@@ -82,13 +83,15 @@ fn each_copy_has_only_its_own_values() {
         ],
     }))
     .unwrap();
-    let (ann, bob) = (copy(&draft, ANN), copy(&draft, BOB));
+    let ann = copy(&draft, ANN);
+    let bob = copy(&draft, BOB);
     assert!(
         [&ann, &bob]
             .iter()
             .all(|copy| copy.split(|byte| *byte == b'\n').all(|line| line.len() < 80))
     );
-    let (read, to) = (parse(&ann), "To: \"Ann Lee\" <ann@b.example>\r\n");
+    let read = parse(&ann);
+    let to = "To: \"Ann Lee\" <ann@b.example>\r\n";
     assert!(ann.starts_with(to.as_bytes()) && ann.is_ascii());
     assert_eq!(read.subject(), Some("Grüße, Zoë <&'> {{id}}"));
     assert_eq!(read.header_values("Subject").count(), 1);
@@ -121,7 +124,8 @@ fn a_default_value_is_prepared_once_for_all() {
     let draft =
         check(json!({ "text": "%note%", "default_values": defaults, "personalizations": all }))
             .unwrap();
-    let (ann, bob) = (job(&draft, ANN), job(&draft, BOB));
+    let ann = job(&draft, ANN);
+    let bob = job(&draft, BOB);
     assert_eq!(ann.values, ["one\r\ntwo"]);
     assert_eq!(ann.values[0].as_ptr(), bob.values[0].as_ptr());
 }
@@ -254,7 +258,8 @@ fn tracking_leaves_links_with_values_to_the_worker() {
         is_individual: false,
     };
     let settings = TrackingSettings { clicks: true, ..TrackingSettings::default() };
-    let (base, keys) = ("https://t.example".parse().unwrap(), LinkKeys::new(&[1; 32], &[]));
+    let base = "https://t.example".parse().unwrap();
+    let keys = LinkKeys::new(&[1; 32], &[]);
     let rewriter = Rewriter::new(base, keys, mail, settings, "");
     let template = draft.personal.as_ref().unwrap().source().template(Some(rewriter));
     draft.set_template(template);

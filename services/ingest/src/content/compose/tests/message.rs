@@ -57,7 +57,8 @@ fn a_file_needs_neither_a_type_nor_a_text() {
         ("a.eml", "application/octet-stream"),
         ("a", "application/octet-stream"),
     ] {
-        let (filename, content) = (filename.into(), "ü".into());
+        let filename = filename.into();
+        let content = "ü".into();
         let attachments = vec![Attachment { filename, content, ..Attachment::default() }];
         let made = composed(&MessageParts { text: String::new(), attachments, ..parts() }).unwrap();
         assert!(made.contains(&format!("Content-Type: {expected}\r\n")), "{made}");

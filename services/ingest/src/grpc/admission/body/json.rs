@@ -78,7 +78,8 @@ impl Messages {
         let declared = declared.map(|length| usize::try_from(length).unwrap_or(usize::MAX));
         self.check_length(declared.unwrap_or_default())?;
         let max_bytes = self.reader.max_bytes;
-        let (mut limit, mut arriving) = (declared.unwrap_or(SMALL_BYTES.min(max_bytes)), None);
+        let mut limit = declared.unwrap_or(SMALL_BYTES.min(max_bytes));
+        let mut arriving = None;
         let is_charged = self.reader.json.as_ref().is_some_and(|json| json.arrived.is_some());
         loop {
             if !is_charged && let Some(tenant) = &self.reader.tenant {
@@ -127,7 +128,8 @@ impl Messages {
 impl BodyReader {
     /// Counts the entries of `text`, acquires memory for them, and only then parses it.
     async fn convert(&self, text: Bytes, json: JsonBody, index: usize) -> Result<Bytes, Status> {
-        let (weigh, counted) = (Arc::clone(&json.weigh), text.clone());
+        let weigh = Arc::clone(&json.weigh);
+        let counted = text.clone();
         let weight = self.compute(text.len(), move || weigh(&counted)).await?;
         let Weight { bytes: length, entries } = weight;
         if entries > MAX_ENTRIES {
