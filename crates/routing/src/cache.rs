@@ -3,12 +3,13 @@
 //! Has the only copy of an answer. Never queries DNS itself: the caller passes the query as a future. Invariant: for
 //! each key there is at most one query in progress, and other callers wait for its answer.
 
+use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hashlink::LruCache;
 use model::{Clock, Timestamp};
-use moka::future::Cache as Bounded;
-use tokio::sync::Mutex;
+use parking_lot::Mutex;
 
 use crate::RouteError;
 
@@ -54,11 +55,15 @@ impl<V> Resolved<V> {
 }
 
 /// Answers by name.
-pub(crate) struct Cache<V: Clone + Send + Sync + 'static> {
-    slots: Bounded<String, Arc<Mutex<Option<Entry<V>>>>>,
+pub(crate) struct Cache<V> {
+    /// Strangers choose the names, so the hash function is a keyed one.
+    slots: Mutex<LruCache<String, Slot<V>, RandomState>>,
     serve_stale: Duration,
     clock: Arc<dyn Clock>,
 }
+
+/// The answer for one name. It is locked while its query runs.
+type Slot<V> = Arc<tokio::sync::Mutex<Option<Entry<V>>>>;
 
 struct Entry<V> {
     value: Result<V, RouteError>,
@@ -74,9 +79,10 @@ impl<V> Entry<V> {
     }
 }
 
-impl<V: Clone + Send + Sync + 'static> Cache<V> {
-    pub(crate) fn new(capacity: u64, serve_stale: Duration, clock: Arc<dyn Clock>) -> Self {
-        Self { slots: Bounded::new(capacity), serve_stale, clock }
+impl<V: Clone> Cache<V> {
+    pub(crate) fn new(capacity: usize, serve_stale: Duration, clock: Arc<dyn Clock>) -> Self {
+        let slots = Mutex::new(LruCache::with_hasher(capacity, RandomState::new()));
+        Self { slots, serve_stale, clock }
     }
 
     /// Returns the cached value for `key`, or runs `ask`.
@@ -86,7 +92,7 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
     where
         F: Future<Output = Resolved<V>>,
     {
-        let slot = self.slots.get_with_by_ref(key, async { Arc::default() }).await;
+        let slot = self.slot(key);
         let mut entry = slot.lock().await;
         if let Some(known) = entry.as_ref().filter(|known| known.is_fresh(self.clock.now())) {
             return known.value.clone();
@@ -99,19 +105,31 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
     }
 
     /// The last value for `key`, however old.
-    pub(crate) async fn last(&self, key: &str) -> Option<V> {
-        let slot = self.slots.get(key).await?;
+    pub(crate) fn last(&self, key: &str) -> Option<V> {
+        let slot = self.slots.lock().get(key).cloned()?;
         let entry = slot.try_lock().ok()?;
         entry.as_ref()?.value.clone().ok()
     }
 
     /// Lets the value for `key` expire when it is `age` old, at the latest.
     pub(crate) async fn limit_age(&self, key: &str, age: Duration) {
-        if let Some(slot) = self.slots.get(key).await
+        let slot = self.slots.lock().get(key).cloned();
+        if let Some(slot) = slot
             && let Some(entry) = slot.lock().await.as_mut()
         {
             entry.lifetime = entry.lifetime.min(age);
         }
+    }
+
+    /// The slot of `key`. A new one is empty, and may evict the least recently used one.
+    fn slot(&self, key: &str) -> Slot<V> {
+        let mut slots = self.slots.lock();
+        if let Some(slot) = slots.get(key) {
+            return Arc::clone(slot);
+        }
+        let slot = Slot::default();
+        slots.insert(key.to_owned(), Arc::clone(&slot));
+        slot
     }
 
     /// The entry that replaces `known`, given a new `answer`.

@@ -84,8 +84,8 @@ impl Routing {
     }
 
     /// The last known route of `domain`, if there is one. Does not query DNS.
-    pub async fn last_route(&self, domain: &Domain) -> Option<Arc<Route>> {
-        self.routes.last(domain.as_str()).await
+    pub fn last_route(&self, domain: &Domain) -> Option<Arc<Route>> {
+        self.routes.last(domain.as_str())
     }
 
     /// The addresses of `host`: at most five, IPv4 and IPv6 alternating, each in the order of the DNS answer. If

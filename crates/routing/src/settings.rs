@@ -15,7 +15,7 @@ pub struct Settings {
     /// The maximum sockets for all queries together. Further queries wait.
     pub sockets: usize,
     /// How many domains, and how many hosts, the caches hold.
-    pub cache_capacity: u64,
+    pub cache_capacity: usize,
     /// How long past its TTL a route is still used while DNS does not answer (RFC 8767).
     pub serve_stale: Duration,
     /// The host names of this installation for incoming mail. If one of them is a mail exchanger of a domain,

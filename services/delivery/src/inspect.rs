@@ -100,7 +100,7 @@ impl Inspection {
             survey.keep(&asked.iter().cloned().collect());
         }
         for domain in asked.into_iter().chain(survey.domains()) {
-            self.add_domain(&mut survey, domain).await;
+            self.add_domain(&mut survey, domain);
         }
         survey.into_parts(self.active_jobs(&question.job_ids), self.sites.tally())
     }
@@ -132,21 +132,18 @@ impl Inspection {
         let domain: Domain = name.as_str().parse().ok()?;
         let domains: Vec<Domain> = domain.ancestors().collect();
         self.look_up(&domains).await;
-        let provider =
-            async |domain| Some(self.routing.last_route(domain).await?.provider().clone());
-        for domain in &domains {
-            if provider(domain).await.as_ref() == Some(&name) {
-                return Some(name);
-            }
+        let provider = |domain| Some(self.routing.last_route(domain)?.provider().clone());
+        if domains.iter().any(|domain| provider(domain).as_ref() == Some(&name)) {
+            return Some(name);
         }
-        provider(&domain).await
+        provider(&domain)
     }
 
     /// Resolves the providers of `domains`, within `LOOKUP_TIMEOUT`. A new worker has no route for
     /// a domain until it pulls a job for it.
     async fn look_up(&self, domains: &[Domain]) {
         let looking = stream::iter(domains).for_each_concurrent(MAX_LOOKUPS, async |domain| {
-            if self.routing.last_route(domain).await.is_none() {
+            if self.routing.last_route(domain).is_none() {
                 // Intake reports the error when it routes a job for this domain.
                 let _ = self.routing.resolve(domain).await;
             }
@@ -155,12 +152,12 @@ impl Inspection {
     }
 
     /// Adds the provider of `domain`, if it is known, and its last attempts.
-    async fn add_domain(&self, survey: &mut Survey, domain: Domain) {
+    fn add_domain(&self, survey: &mut Survey, domain: Domain) {
         let last = self.traffic.last_attempts(&domain).unwrap_or_default();
         let relay = || self.sources.pools().relay_of(&domain);
         let mut provider = survey.provider_of(&domain).or_else(relay);
         if provider.is_none() {
-            let route = self.routing.last_route(&domain).await;
+            let route = self.routing.last_route(&domain);
             provider = route.map(|route| route.provider().clone());
         }
         let failed = || last.failure.as_ref()?.provider.clone();

@@ -15,6 +15,7 @@
 //!
 //! - `job`: a job in progress, and the locks that keep it from being sent twice.
 //! - `limiter`: the limits of each provider, and of the sending domains that it slows.
+//! - `cache`: the bounded map in which modules remember hosts and domains.
 //! - `inspect`: answers the queries of `postrider top` and `postrider why`.
 //! - `problems`: reports what only a worker sees to the list of problems.
 //! - `service` and `background`: start and stop the tasks, with [`config`] and [`metrics`].
@@ -26,6 +27,7 @@
 //! - Every pulled job is settled, returned to the queue, or redelivered.
 
 mod background;
+mod cache;
 pub mod config;
 mod connect;
 mod inspect;

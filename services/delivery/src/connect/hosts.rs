@@ -4,24 +4,26 @@
 //! with any number of dead exchangers, a later attempt reaches the one that works. This is kept only in memory: a new
 //! worker learns it again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use moka::sync::Cache;
 use routing::{Exchanger, Route};
 use smtp::client::Pipelining;
 use tokio::time::Instant;
+
+use crate::cache::{Cache, Expiry};
 
 /// How long a failed exchanger is tried last, if another one works.
 const COOLDOWN: Duration = Duration::from_secs(10 * 60);
 /// How long pipelining stays off for an exchanger that lost commands.
 const NO_PIPELINING_TIME: Duration = Duration::from_secs(3600);
 /// How many exchangers are remembered, and for how long after their last use.
-const MAX_HOSTS: u64 = 100_000;
+const MAX_HOSTS: usize = 100_000;
 const IDLE_TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// The state of each exchanger, by host name. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Hosts(Cache<String, HostState>);
+pub(crate) struct Hosts(Arc<Cache<String, HostState>>);
 
 /// The state of one exchanger.
 #[derive(Debug, Clone, Copy, Default)]
@@ -44,8 +46,7 @@ impl HostState {
 
 impl Default for Hosts {
     fn default() -> Self {
-        let cache = Cache::builder().max_capacity(MAX_HOSTS).time_to_idle(IDLE_TTL);
-        Self(cache.build())
+        Self(Arc::new(Cache::new(MAX_HOSTS, Expiry::TimeToIdle(IDLE_TTL))))
     }
 }
 

@@ -12,11 +12,10 @@ use model::{
     Address, BounceClass, Domain, EnhancedCode, Event, EventKind, Job, JobId, RecipientKey, Tenant,
     Timestamp,
 };
-use moka::policy::EvictionPolicy;
-use moka::sync::Cache;
 use parking_lot::Mutex;
 
 use super::{Judge, Judgement, PACED_DELAY};
+use crate::cache::{Cache, Expiry};
 
 /// If this many recipients get the same refusal, and nothing is accepted meanwhile, it is about our account.
 const RUN: usize = 3;
@@ -29,7 +28,7 @@ const MAX_REFUSALS: u32 = 5;
 const KNOWN_FOR: Duration = Duration::from_secs(36 * 3600);
 /// A job that is forgotten waits for one more attempt.
 const MAX_JOBS: u64 = 100_000;
-const MAX_GROUPS: u64 = 10_000;
+const MAX_GROUPS: usize = 10_000;
 const MAX_KINDS: usize = 100;
 
 /// Why a refusal is not held against its message. The stronger reason is the greater.
@@ -45,7 +44,8 @@ pub(crate) enum Doubt {
 pub(crate) struct RelayAnswers {
     /// Only the groups that have had a refusal.
     seen: Cache<Group, Arc<Mutex<Seen>>>,
-    deferred: Cache<JobId, Deferred>,
+    /// Retries come in the order of their refusals, so a full LRU cache would evict each job just before its retry.
+    deferred: moka::sync::Cache<JobId, Deferred>,
 }
 
 /// Mail that a relay may refuse as a whole, because a quota or a permission applies to it.
@@ -90,8 +90,10 @@ struct Deferred {
 
 impl Default for RelayAnswers {
     fn default() -> Self {
-        let seen = Cache::builder().max_capacity(MAX_GROUPS).eviction_policy(EvictionPolicy::lru());
-        Self { seen: seen.build(), deferred: Cache::new(MAX_JOBS) }
+        Self {
+            seen: Cache::new(MAX_GROUPS, Expiry::Never),
+            deferred: moka::sync::Cache::new(MAX_JOBS),
+        }
     }
 }
 
@@ -116,7 +118,7 @@ impl RelayAnswers {
         let kind = Kind::of(judgement.refused_at?, event)?;
         let earlier = earlier.filter(|earlier| earlier.kind == kind);
         let doubts = Group::of(job).map(|group| {
-            let seen = self.seen.get_with(group, Arc::default);
+            let seen = self.seen.get_or_insert_with(group, Arc::default);
             seen.lock().refuse(kind, job, earlier, event)
         });
         let doubt = doubts.into_iter().flatten().max()?;

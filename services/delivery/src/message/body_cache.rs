@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::SharedBody;
-use moka::future::Cache;
 use moka::policy::EvictionPolicy;
 use queue::SharedBodies;
 
@@ -18,12 +17,12 @@ const MAX_IDLE: Duration = Duration::from_secs(5 * 60);
 /// Reads shared bodies. One per worker.
 pub(crate) struct BodyCache {
     store: SharedBodies,
-    cached: Cache<String, Bytes>,
+    cached: moka::future::Cache<String, Bytes>,
 }
 
 impl BodyCache {
     pub(crate) fn new(store: SharedBodies) -> Self {
-        let cached = Cache::builder()
+        let cached = moka::future::Cache::builder()
             .eviction_policy(EvictionPolicy::lru())
             .weigher(|_: &String, body: &Bytes| u32::try_from(body.len()).unwrap_or(u32::MAX))
             .max_capacity(MAX_BYTES)

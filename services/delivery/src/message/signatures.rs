@@ -10,14 +10,15 @@ use futures_util::future::{BoxFuture, Shared};
 use model::{
     Class, DirectoryRecord, Sabotage, SendingDomain, Tenant, covering_domain, domain_prefix,
 };
-use moka::sync::Cache;
 use records::{Directory, Record};
 use runtime::Tasks;
 use signing::{AuthorReader, KeyError, Plan, Sealer, Signer};
 use tokio::sync::Notify;
 
+use crate::cache::{Cache, Expiry};
+
 /// How many domains have their decrypted keys cached. Each takes about 5 KB.
-const MAX_CACHED_SIGNERS: u64 = 10_000;
+const MAX_CACHED_SIGNERS: usize = 10_000;
 
 /// The keys of a domain as they were at some revision, or why they cannot be used.
 type SignerResult = Result<Arc<Signer>, String>;
@@ -49,7 +50,7 @@ impl Signatures {
             directory,
             sealer,
             author: AuthorReader::default(),
-            signers: Cache::new(MAX_CACHED_SIGNERS),
+            signers: Cache::new(MAX_CACHED_SIGNERS, Expiry::Never),
             tasks,
         }
     }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Domain, Job, Permanence};
-use moka::sync::Cache;
 use routing::{Need, ResolverFault, Route, RouteError, Routing};
 use runtime::Tasks;
 use telemetry::Metrics;
@@ -17,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::tlsa_domains::TlsaDomains;
+use crate::cache::{Cache, Expiry};
 use crate::config::DaneMode;
 use crate::metrics::tls::{DANE_ON, DNSSEC_MISSING};
 
@@ -27,7 +27,7 @@ const PROBE_PAUSE: Duration = Duration::from_secs(10);
 const SKIP_FACTOR: u32 = 30;
 const MIN_SKIP: Duration = Duration::from_secs(10);
 const MAX_SKIP: Duration = Duration::from_secs(600);
-const MAX_SKIPPED: u64 = 20_000;
+const MAX_SKIPPED: usize = 20_000;
 
 /// What DNSSEC says about a domain's route.
 pub(super) enum Signed {
@@ -63,7 +63,7 @@ impl Dane {
             routing: Arc::clone(routing),
             known: Arc::new(known),
             probed: watch::Sender::new(None),
-            skipped: Cache::new(MAX_SKIPPED),
+            skipped: Cache::new(MAX_SKIPPED, Expiry::Never),
         });
         this.observe(metrics);
         if mode != DaneMode::Off {
@@ -167,7 +167,7 @@ impl Dane {
         match &probed {
             _ if before == Some(now) => {}
             Ok(()) => {
-                self.skipped.invalidate_all();
+                self.skipped.clear();
                 tracing::info!("the resolvers are fit for DANE");
             }
             Err(fault) if before == Some(Ok(())) => {

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use model::{Clock, Domain, Timestamp};
-use moka::sync::Cache;
 use parking_lot::Mutex;
 use routing::{Route, StsMode, StsPolicy, StsRecord, registered_domain};
 use runtime::Tasks;
@@ -21,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::fetch::Fetcher;
 use super::store::{Cached, Store};
+use crate::cache::{Cache, Expiry};
 use crate::metrics::tls::STS_FETCHES;
 
 /// How long after the start of a fetch its domain's jobs may wait for it in the worker.
@@ -29,7 +29,7 @@ const HOLD: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(300);
 /// How long a fetch is remembered, and how many are. While a failure is remembered, no job waits for the next try.
 const MEMORY: Duration = Duration::from_secs(3600);
-const MAX_REMEMBERED: u64 = 20_000;
+const MAX_REMEMBERED: usize = 20_000;
 /// The most fetches at once: in all, below one registered domain, and of refreshes in the background.
 const MAX_FETCHES: usize = 256;
 const MAX_FETCHES_PER_OWNER: usize = 16;
@@ -112,12 +112,11 @@ impl MtaSts {
         clock: &Arc<dyn Clock>,
         tasks: &Tasks,
     ) -> Arc<Self> {
-        let attempts = Cache::builder().max_capacity(MAX_REMEMBERED).time_to_live(MEMORY);
         let this = Arc::new(Self {
             fetcher,
             store,
             running: Mutex::default(),
-            attempts: attempts.build(),
+            attempts: Cache::new(MAX_REMEMBERED, Expiry::TimeToLive(MEMORY)),
             fetches: metrics.counter(&STS_FETCHES),
             clock: Arc::clone(clock),
             tasks: tasks.clone(),

@@ -10,7 +10,6 @@ use std::time::Duration;
 use api::internal::StsPolicyRecord;
 use bytes::Bytes;
 use model::{Domain, Timestamp};
-use moka::sync::Cache;
 use prost::Message as _;
 use queue::{BucketName, TLS_POLICIES_AGE};
 use records::{Directory, Kind, Record};
@@ -112,12 +111,12 @@ pub(super) struct Store {
     bucket: Directory<Stored>,
     /// The size of all policies at the last [`sweep`](Self::sweep), plus what this worker has added since.
     bytes: Arc<AtomicUsize>,
-    unstored: Cache<Domain, Arc<Cached>>,
+    unstored: moka::sync::Cache<Domain, Arc<Cached>>,
 }
 
 impl Store {
     pub(super) fn new(bucket: Directory<Stored>) -> Self {
-        let unstored = Cache::builder()
+        let unstored = moka::sync::Cache::builder()
             .weigher(|_, cached: &Arc<Cached>| u32::try_from(cached.size()).unwrap_or(u32::MAX))
             .max_capacity(MAX_UNSTORED_BYTES);
         Self { bucket, bytes: Arc::default(), unstored: unstored.build() }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Clock, Domain, Timestamp};
-use moka::sync::Cache;
 use parking_lot::Mutex;
 use queue::TLS_POLICIES_AGE;
 use records::Directory;
@@ -19,6 +18,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::store::{Stored, TLSA_PREFIX};
+use crate::cache::{Cache, Expiry};
 use crate::connect::Connector;
 
 /// The room for all domains, for those below one registered domain, and for those that only this worker knows.
@@ -34,7 +34,7 @@ const CHECK_PAUSE: Duration = Duration::from_secs(10);
 const HOLD: Duration = Duration::from_secs(2);
 /// The most checks at once, the most that are remembered, and the most exchangers that one looks at.
 const MAX_CHECKS: usize = 1024;
-const MAX_REMEMBERED: u64 = 20_000;
+const MAX_REMEMBERED: usize = 20_000;
 const MAX_EXCHANGERS: usize = 10;
 
 /// The last check of a domain.
@@ -48,8 +48,8 @@ struct Check {
 
 pub(super) struct TlsaDomains {
     bucket: Directory<Stored>,
-    /// When each domain's records were last seen.
-    unstored: Cache<Domain, Timestamp>,
+    /// When each domain's records were last seen. Not an LRU cache, which a flood of new domains would flush.
+    unstored: moka::sync::Cache<Domain, Timestamp>,
     /// The number of stored domains, and when they were counted.
     count: Mutex<Option<(usize, Instant)>>,
     checks: Cache<Domain, Check>,
@@ -69,9 +69,9 @@ impl TlsaDomains {
     ) -> Self {
         Self {
             bucket,
-            unstored: Cache::new(MAX_UNSTORED),
+            unstored: moka::sync::Cache::new(MAX_UNSTORED),
             count: Mutex::default(),
-            checks: Cache::new(MAX_REMEMBERED),
+            checks: Cache::new(MAX_REMEMBERED, Expiry::Never),
             running: Arc::new(Semaphore::new(MAX_CHECKS)),
             routing: Arc::clone(&connector.routing),
             mx_port: connector.mx_port,

@@ -1,21 +1,26 @@
 //! Warns the operator if mail waits because of a problem on our side. Warns once in a while, not for each message.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{BounceClass, Provider, Reply, without_addresses};
-use moka::sync::Cache;
+
+use crate::cache::{Cache, Expiry};
 
 /// The time before the same warning is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const MAX_WARNINGS: usize = 10_000;
+
+/// What a warning is about: a provider and the class of its refusal, or a relay alone.
+type Subject = (Provider, Option<BounceClass>);
 
 /// The recent warnings. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct RefusalWarnings(Cache<(Provider, Option<BounceClass>), ()>);
+pub(crate) struct RefusalWarnings(Arc<Cache<Subject, ()>>);
 
 impl Default for RefusalWarnings {
     fn default() -> Self {
-        let cache = Cache::builder().max_capacity(10_000).time_to_live(WARNING_INTERVAL);
-        Self(cache.build())
+        Self(Arc::new(Cache::new(MAX_WARNINGS, Expiry::TimeToLive(WARNING_INTERVAL))))
     }
 }
 
@@ -23,8 +28,7 @@ impl RefusalWarnings {
     /// Warns that `provider` refused mail permanently for a reason other than the recipient. Does
     /// not repeat a recent warning.
     pub(crate) fn warn(&self, provider: &Provider, class: BounceClass, reply: &Reply) {
-        let key = (provider.clone(), Some(class));
-        if self.0.entry(key).or_insert(()).is_fresh() {
+        if self.claim((provider.clone(), Some(class))) {
             let remedy = remedy(class, reply);
             let reply = without_addresses(&reply.to_string());
             tracing::warn!(%provider, %reply, remedy, "mail waits: the server refuses this sender, not the recipient");
@@ -33,11 +37,18 @@ impl RefusalWarnings {
 
     /// Warns that `relay` refuses one message after the other. Does not repeat a recent warning.
     pub(crate) fn warn_of_account(&self, relay: &Provider, reply: &Reply) {
-        if self.0.entry((relay.clone(), None)).or_insert(()).is_fresh() {
+        if self.claim((relay.clone(), None)) {
             let remedy = "check your account at the relay, and then run `postrider retry`";
             let reply = without_addresses(&reply.to_string());
             tracing::warn!(%relay, %reply, remedy, "mail waits: the relay refuses every message of a sender");
         }
+    }
+
+    /// Records a warning about `subject`. Returns false if there was a recent one.
+    fn claim(&self, subject: Subject) -> bool {
+        let mut is_new = false;
+        self.0.get_or_insert_with(subject, || is_new = true);
+        is_new
     }
 }
 

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use moka::sync::Cache;
 use throttle::{SlotGuard, Target};
 use tokio::time::{Instant, timeout_at};
 
+use crate::cache::{Cache, Expiry};
 use crate::connect::admission::Standing;
 
 /// An exchanger is slow if it takes longer than this to open a session, or to answer a message.
@@ -18,7 +18,7 @@ const QUIT_PATIENCE: Duration = Duration::from_millis(500);
 /// After so many refusals for a limit in a row, an exchanger takes no mail. They are enough to pause its provider.
 const CLOSED_AFTER: u32 = 8;
 /// How many exchangers are remembered, and for how long.
-const MAX_EXCHANGERS: u64 = 100_000;
+const MAX_EXCHANGERS: usize = 100_000;
 const TTL: Duration = Duration::from_secs(3600);
 
 /// The standing of each exchanger on each path. One per worker.
@@ -62,9 +62,7 @@ impl Standings {
 
     /// Records any delivery, also a later one of its connection.
     pub(super) fn end_refusals(&self, target: &Target) {
-        if self.refusing.contains_key(target) {
-            self.refusing.invalidate(target);
-        }
+        self.refusing.remove(target);
     }
 
     /// Whether the refusals of `target` may limit its provider. They may not if it takes no mail while others do.
@@ -73,7 +71,7 @@ impl Standings {
             return true;
         };
         let is_closed = |(count, since)| count == CLOSED_AFTER && since < accepted_at;
-        self.accepting.contains_key(target) && !self.refusing.get(target).is_some_and(is_closed)
+        self.accepting.get(target).is_some() && !self.refusing.get(target).is_some_and(is_closed)
     }
 
     /// Runs a `step` that waits for `target`, and sets `slot` aside if that takes long.
@@ -87,7 +85,7 @@ impl Standings {
         let began = Instant::now();
         let patience = match self.of(target) {
             Standing::Prompt => SLOW_AFTER,
-            Standing::Slow if !self.accepting.contains_key(target) => Duration::ZERO,
+            Standing::Slow if self.accepting.get(target).is_none() => Duration::ZERO,
             Standing::Slow | Standing::Unknown => shortened(SLOW_AFTER, slot),
         };
         if let Ok(output) = timeout_at(began + patience, &mut step).await {
@@ -102,8 +100,8 @@ impl Standings {
     }
 }
 
-fn cache<V: Clone + Send + Sync + 'static>() -> Cache<Target, V> {
-    Cache::builder().max_capacity(MAX_EXCHANGERS).time_to_live(TTL).build()
+fn cache<V: Clone>() -> Cache<Target, V> {
+    Cache::new(MAX_EXCHANGERS, Expiry::TimeToLive(TTL))
 }
 
 /// Runs `quitting`, and sets `slot` aside if that takes long.

@@ -8,9 +8,10 @@ use model::{
     BounceClass, Domain, Event, EventKind, Provider, Tenant, Timestamp, is_connect_timeout,
     without_addresses,
 };
-use moka::sync::Cache;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::cache::{Cache, Expiry};
 
 /// The last minute is a ring of buckets. A new bucket replaces the oldest.
 const BUCKETS: usize = 12;
@@ -19,7 +20,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// How long the last attempt for a domain is remembered: longer than the pauses between attempts.
 const RETENTION: Duration = Duration::from_secs(12 * 3600);
 /// The capacity of each cache.
-const MAX_ENTRIES: u64 = 50_000;
+const MAX_ENTRIES: usize = 50_000;
 
 /// A tenant, a domain, and the provider or relay that attempts went to, if they reached one.
 pub(crate) type Key = (Tenant, Domain, Option<Provider>);
@@ -34,9 +35,9 @@ pub(crate) struct Traffic {
 
 impl Default for Traffic {
     fn default() -> Self {
-        let minutes = Cache::builder().max_capacity(MAX_ENTRIES).time_to_idle(MINUTE);
-        let attempts = Cache::builder().max_capacity(MAX_ENTRIES).time_to_idle(RETENTION);
-        Self { since: Instant::now(), minutes: minutes.build(), attempts: attempts.build() }
+        let minutes = Cache::new(MAX_ENTRIES, Expiry::TimeToIdle(MINUTE));
+        let attempts = Cache::new(MAX_ENTRIES, Expiry::TimeToIdle(RETENTION));
+        Self { since: Instant::now(), minutes, attempts }
     }
 }
 
@@ -85,12 +86,12 @@ impl Traffic {
         let domain = event.recipient.domain();
         let provider = event.hop.as_ref().map(|hop| hop.provider.clone());
         let key = (event.tenant.clone(), domain.clone(), provider);
-        let minute = self.minutes.get_with(key, Arc::default);
+        let minute = self.minutes.get_or_insert_with(key, Arc::default);
         minute.lock().add(self.bucket(), counts);
         if event.kind == EventKind::Bounced {
             return;
         }
-        let last = self.attempts.get_with_by_ref(domain, Arc::default);
+        let last = self.attempts.get_or_insert_with(domain.clone(), Arc::default);
         let mut last = last.lock();
         match event.kind {
             EventKind::Delivered => last.delivered_at = Some(event.occurred_at),
@@ -101,8 +102,8 @@ impl Traffic {
     /// The counts of the last minute.
     pub(crate) fn last_minute(&self) -> Vec<(Key, Counts)> {
         let bucket = self.bucket();
-        let all = self.minutes.iter();
-        all.map(|(key, minute)| ((*key).clone(), minute.lock().sum(bucket))).collect()
+        let all = self.minutes.to_vec().into_iter();
+        all.map(|(key, minute)| (key, minute.lock().sum(bucket))).collect()
     }
 
     /// How the last attempts for `domain` ended.

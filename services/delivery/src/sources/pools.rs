@@ -8,12 +8,12 @@ use std::time::Duration;
 use model::{
     DirectoryRecord, Domain, Job, Pool, PoolName, Provider, Source, SourcePlan, Timestamp,
 };
-use moka::sync::Cache;
 use records::Directory;
 use routing::{Route, RouteError, Routing};
 use signing::Sealer;
 
 use super::outlet::Outlet;
+use crate::cache::{Cache, Expiry};
 use crate::config::Published;
 use crate::connect::Connector;
 
@@ -22,7 +22,7 @@ use crate::connect::Connector;
 const MAX_DIRECTORY_LAG: Duration = Duration::from_secs(30);
 
 /// How many domains are remembered as relayed.
-const MAX_RELAYED_DOMAINS: u64 = 50_000;
+const MAX_RELAYED_DOMAINS: usize = 50_000;
 
 /// The sources of a pool. Two are equal only if they are the same object, so a change gives new sites.
 pub(crate) struct ActivePool {
@@ -142,7 +142,7 @@ impl Pools {
                 .collect(),
             plan,
             pools: HashMap::new(),
-            relayed: Cache::new(MAX_RELAYED_DOMAINS),
+            relayed: Cache::new(MAX_RELAYED_DOMAINS, Expiry::Never),
         };
         match read {
             Ok(_) => this.pools = this.active_pools(),
@@ -235,9 +235,10 @@ impl Pools {
         if self.plan.sources.is_empty() || self.relay_of(domain).as_ref() == relay {
             return;
         }
-        match relay {
-            Some(relay) => self.relayed.insert(domain.clone(), relay.clone()),
-            None => self.relayed.invalidate(domain),
+        if let Some(relay) = relay {
+            self.relayed.insert(domain.clone(), relay.clone());
+        } else {
+            self.relayed.remove(domain);
         }
     }
 
