@@ -12,6 +12,8 @@ const WIDTH: usize = 80;
 const FLAG_INDENT: usize = 10;
 /// The column where the description of a command begins.
 const COMMAND_INDENT: usize = 20;
+/// How many examples a command with subcommands shows.
+const GROUP_EXAMPLES: usize = 3;
 
 /// The groups that follow [`cli::GROUPS`] in `postrider --help`.
 const GROUPS: &[(&str, &[&str])] = &[
@@ -30,8 +32,8 @@ fn groups() -> impl Iterator<Item = &'static (&'static str, &'static [&'static s
     cli::GROUPS.iter().chain(GROUPS)
 }
 
-fn all_examples() -> impl Iterator<Item = &'static str> {
-    cli::examples().chain(EXAMPLES.trim_end().split("\n\n"))
+fn all_examples() -> Vec<&'static str> {
+    cli::examples().chain(EXAMPLES.trim_end().split("\n\n")).collect()
 }
 
 /// Adds the layout and the examples to `root` and all its commands.
@@ -42,24 +44,29 @@ pub(super) fn with_help(root: Command) -> Command {
     let root = root.mut_subcommands(|command| {
         if Client::has_subcommand(command.get_name()) { command.args(&hidden) } else { command }
     });
-    let root = lay_out(root, "");
+    let root = lay_out(root, "", &all_examples());
     let template = template(&root);
     root.help_template(template)
 }
 
-fn lay_out(command: Command, parent: &str) -> Command {
+/// `examples` are those of the command's parent.
+fn lay_out(command: Command, parent: &str, examples: &[&str]) -> Command {
     let path = format!("{parent}{} ", command.get_name());
     let about = command.get_about().map(ToString::to_string);
     let about = about.unwrap_or_default();
     let summary = about.split(". ").next().unwrap_or_default();
     let style = *command.get_styles().get_header();
-    let examples = examples(&command, &path).join("\n").replace('\n', "\n  ");
+    let is_own = |example: &&str| format!("{example} ").starts_with(&path);
+    let examples: Vec<&str> = examples.iter().copied().filter(is_own).collect();
+    let count = if command.has_subcommands() { GROUP_EXAMPLES } else { examples.len() };
+    let shown: Vec<&str> = examples.iter().copied().take(count).collect();
+    let shown = shown.join("\n").replace('\n', "\n  ");
     command
         .about(wrap(summary, WIDTH - COMMAND_INDENT).join("\n"))
         .long_about(wrap(&format!("{about}."), WIDTH).join("\n"))
-        .after_help(format!("{style}Examples:{style:#}\n  {examples}"))
+        .after_help(format!("{style}Examples:{style:#}\n  {shown}"))
         .mut_args(lay_out_flag)
-        .mut_subcommands(|command| lay_out(command, &path))
+        .mut_subcommands(|command| lay_out(command, &path, &examples))
 }
 
 fn lay_out_flag(flag: Arg) -> Arg {
@@ -67,12 +74,6 @@ fn lay_out_flag(flag: Arg) -> Arg {
     let is_empty = flag.get_default_values() == [""];
     let flag = flag.help(wrap(&help, WIDTH - FLAG_INDENT).join("\n"));
     flag.next_line_help(true).hide_default_value(is_empty)
-}
-
-/// The examples of a command. One with subcommands shows only the first three.
-fn examples(command: &Command, path: &str) -> Vec<&'static str> {
-    let own = all_examples().filter(|example| format!("{example} ").starts_with(path));
-    if command.has_subcommands() { own.take(3).collect() } else { own.collect() }
 }
 
 fn template(root: &Command) -> String {
