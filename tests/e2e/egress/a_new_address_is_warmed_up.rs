@@ -25,7 +25,7 @@ const BULK_HOUR: usize = 16;
 /// Two providers with a name, and two without.
 fn setup() -> Setup {
     let named = |name| RawProvider { limits: RawProviderLimits::default(), ..limited(name, 1) };
-    Setup::new(PROGRAM).with_cluster_lanes().administered().configured(|config| {
+    Setup::new(PROGRAM).administered().configured(|config| {
         config.mailsim.providers = ["gmail", "yahoo", "one", "two"].map(provider).into();
         config.delivery.providers = vec![named("gmail"), named("yahoo")];
     })

@@ -19,7 +19,7 @@ async fn streamed_messages_are_accepted_once() -> anyhow::Result<()> {
 }
 
 async fn kill_under(clients: Clients) -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(1).await?;
+    let mut cluster = Setup::new(PROGRAM).start_with(1).await?;
     let count = messages(MESSAGES);
     let kills = sized(2, 3);
     let survived = survive(&mut cluster, clients, count, kills, async |cluster, _| {

@@ -22,7 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 #[tokio::test]
 async fn a_poison_job_is_quarantined() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
         .configured(|config| {
             config.nats.ack_wait = ACK_WAIT.into();
             config.delivery.limits.connections = CONNECTIONS;

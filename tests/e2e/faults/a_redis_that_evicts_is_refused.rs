@@ -8,9 +8,7 @@ use crate::PROGRAM;
 
 #[tokio::test]
 async fn a_redis_that_evicts_is_refused() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
-        .allowing("error: the Redis at redis.url drops keys");
+    let setup = Setup::new(PROGRAM).allowing("error: the Redis at redis.url drops keys");
     let mut cluster = setup.start().await?;
     evict_above(&cluster.stack()?.redis().url, "100mb").await?;
     for (name, verb) in [("ingest-1", "ingest"), ("worker-1", "delivery")] {

@@ -13,8 +13,7 @@ const RECIPIENT: &str = "ann@gmail.example";
 
 #[tokio::test]
 async fn redis_catches_up_after_a_pause() -> anyhow::Result<()> {
-    let mut cluster =
-        Setup::new(PROGRAM).with_cluster_lanes().saying_anything().start_with(1).await?;
+    let mut cluster = Setup::new(PROGRAM).saying_anything().start_with(1).await?;
     let api = cluster.api(0)?;
     redis(&mut cluster)?.signal(Signal::STOP)?;
     api.submit(keyed(RECIPIENT, KEY)).await?;

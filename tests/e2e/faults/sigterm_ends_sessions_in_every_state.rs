@@ -29,7 +29,7 @@ const SESSIONS: usize = 200;
 
 #[tokio::test]
 async fn sigterm_ends_sessions_in_every_state() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
+    let setup = Setup::new(PROGRAM).configured(|config| {
         let silent = |(state, what): &(&str, &str)| {
             let mut silent = provider(state);
             silent.manners = vec![format!("{state}: {what}")];

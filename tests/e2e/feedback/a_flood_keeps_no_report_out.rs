@@ -20,7 +20,7 @@ const ABUSE: &str = "abuse@bounces.acme.example";
 
 #[tokio::test]
 async fn a_flood_keeps_no_report_out() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
+    let setup = Setup::new(PROGRAM).configured(|config| {
         config.feedback.max_connections = CONNECTIONS.into();
         // Leaves 2 MiB for unread mail.
         config.nats.event_bytes = "64MiB".into();

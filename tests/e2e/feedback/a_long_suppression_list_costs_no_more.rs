@@ -30,7 +30,7 @@ struct Cost {
 #[tokio::test]
 async fn a_long_suppression_list_costs_no_more() -> anyhow::Result<()> {
     let count = sized(2 * CONTESTED, 20_000_000);
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().tenant("small");
+    let setup = Setup::new(PROGRAM).tenant("small");
     let mut cluster = setup.administered().saying_anything().start_with(1).await?;
     cluster.administer("guard set --action warn").await?;
     let added = cluster.verbs_of(1)?.run(&["suppression", "add", "one@b.example"]).await?;

@@ -15,7 +15,6 @@ const ANN: &str = "ann@gmail.example";
 #[tokio::test]
 async fn a_suppressed_address_gets_no_mail() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
         .tenant("globex")
         .allowing("redis does not answer, going on without histories")
         .allowing("redis does not answer, each worker keeps to its share of the limits");

@@ -23,7 +23,6 @@ const REPORTS: [&str; 4] = ["domain", "reports", "acme.example", "--days=30"];
 #[tokio::test]
 async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
         .tenant("globex")
         .configured(|config| config.delivery.source_address = "192.0.2.1".into());
     let mut cluster = setup.start_with(0).await?;

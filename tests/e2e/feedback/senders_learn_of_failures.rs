@@ -103,7 +103,7 @@ async fn asks_for_no_bounce_mail(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn cluster() -> anyhow::Result<Cluster> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().configured(|config| {
+    let setup = Setup::new(PROGRAM).administered().configured(|config| {
         config.mailsim.providers.push(mailsim::config::RawProvider {
             domains: vec!["mail.acme.example".into()],
             ..provider("acme")

@@ -108,7 +108,7 @@ async fn incidents_of_nats_and_redis() -> anyhow::Result<()> {
 }
 
 fn setup() -> Setup {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().saying_anything();
+    let setup = Setup::new(PROGRAM).administered().saying_anything();
     setup.configured(|config| config.delivery.retry_delays = vec!["1h".into()])
 }
 

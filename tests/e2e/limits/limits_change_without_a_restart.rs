@@ -37,12 +37,7 @@ async fn stops_at(cluster: &Cluster, count: u32) -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_daily_cap_survives_the_loss_of_redis_and_its_worker() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM)
-        .with_cluster_lanes()
-        .administered()
-        .saying_anything()
-        .start_with(1)
-        .await?;
+    let mut cluster = Setup::new(PROGRAM).administered().saying_anything().start_with(1).await?;
     let admin = cluster.verbs_with(ADMIN_KEY)?;
     eventually("the worker knows the provider", PATIENCE, async || {
         let set = admin.run(&["limit", "set", GMAIL, "--rate", "10/d"]).await?;
@@ -69,7 +64,7 @@ async fn a_daily_cap_survives_the_loss_of_redis_and_its_worker() -> anyhow::Resu
 
 #[tokio::test]
 async fn a_wrong_limit_is_refused_and_the_old_one_stays() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).with_cluster_lanes().administered().start_with(1).await?;
+    let cluster = Setup::new(PROGRAM).administered().start_with(1).await?;
     let admin = cluster.verbs_with(ADMIN_KEY)?;
     // No change is lost to one that is made at the same time.
     tokio::try_join!(

@@ -10,7 +10,7 @@ use crate::PROGRAM;
 
 #[tokio::test]
 async fn only_the_tenants_deferred_mail_is_retried() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().tenant("globex");
+    let setup = Setup::new(PROGRAM).administered().tenant("globex");
     let setup = setup.configured(|config| config.delivery.retry_delays = vec!["1h".into()]);
     let cluster = setup.start_with(1).await?;
     let of = |campaign: &str| SubmitRequest {

@@ -18,7 +18,7 @@ const SPAN: Duration = Duration::from_secs(10);
 
 #[tokio::test]
 async fn workers_back_off_from_a_refusing_provider() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
+    let setup = Setup::new(PROGRAM).configured(|config| {
         config.delivery.retry_delays = vec!["1h".into()];
         let manners = "mail: close 421 4.7.0 too much of your mail is unwanted";
         config.mailsim.providers = vec![odd_provider("strict", Tls::Off, manners)];
@@ -42,7 +42,7 @@ const REFUSED: usize = 2;
 
 #[tokio::test]
 async fn a_recovered_provider_gets_its_mail_soon() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
+    let setup = Setup::new(PROGRAM).configured(|config| {
         config.delivery.retry_delays = vec!["1s".into()];
         let manners = format!("mail first {REFUSED}: close 421 4.7.0 too much");
         config.mailsim.providers = vec![odd_provider("strict", Tls::Off, &manners)];
@@ -57,7 +57,7 @@ async fn a_recovered_provider_gets_its_mail_soon() -> anyhow::Result<()> {
 /// Some providers answer 421 to one sender's messages. Other senders' mail continues.
 #[tokio::test]
 async fn some_421_do_not_delay_other_mail() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
+    let setup = Setup::new(PROGRAM).configured(|config| {
         config.delivery.retry_delays = vec!["1s".into()];
         // This is about the circuit breaker. Learning would slow down the one sender of this test.
         config.delivery.limits.learning = false;

@@ -21,7 +21,6 @@ async fn a_hung_collector_delays_nothing() -> anyhow::Result<()> {
     let hanging = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", hanging.local_addr()?);
     let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
         .allowing("collector does not accept telemetry, dropping it")
         .allowing("collector does not answer, exiting without sending the last telemetry")
         .configured(|config| {

@@ -23,7 +23,7 @@ const LEFT: [&str; 2] = ["*.*.*.yahoo_example", "*.*.*.yahoo_example.>"];
 
 #[tokio::test]
 async fn one_domains_mail_can_be_removed() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
     let send_at = Some(api::timestamp_to_wire(SystemClock.now().checked_add(LATER)?));
     let letters = |domain: &'static str| {

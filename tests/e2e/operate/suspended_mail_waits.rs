@@ -13,7 +13,7 @@ const MESSAGES: usize = 30;
 
 #[tokio::test]
 async fn suspended_mail_waits() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
+    let setup = Setup::new(PROGRAM).configured(|config| {
         config.ingest.admin_key_sha256 = Some(key_sha256(ADMIN_KEY));
     });
     let mut cluster = setup.start_with(1).await?;

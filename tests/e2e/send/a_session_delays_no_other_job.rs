@@ -21,7 +21,7 @@ const ACK_WAIT: &str = "3min";
 /// progress.
 #[tokio::test]
 async fn a_deferral_is_stored_during_its_session() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().saying_anything().configured(|config| {
+    let setup = Setup::new(PROGRAM).saying_anything().configured(|config| {
         config.nats.ack_wait = ACK_WAIT.into();
         config.delivery.limits.connections = 1;
         config.delivery.retry_delays = vec!["1h".into()];
@@ -62,9 +62,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(120);
 
 #[tokio::test]
 async fn a_silent_final_dot_delays_no_other_mail() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
-        .configured(|config| config.delivery.limits.connections = 2);
+    let setup = Setup::new(PROGRAM).configured(|config| config.delivery.limits.connections = 2);
     let mut cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;
     let hanging = letter("hang@gmail.example");
@@ -98,7 +96,7 @@ const BEHIND: usize = 8;
 /// connection.
 #[tokio::test]
 async fn a_job_that_is_put_back_is_next() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
+    let setup = Setup::new(PROGRAM).configured(|config| {
         config.delivery.limits.connections = 1;
         config.delivery.limits.rate = "5/s".into();
         config.mailsim.providers =

@@ -12,12 +12,7 @@ const DOWN: &str = "source does not work, skipping it";
 
 #[tokio::test]
 async fn mail_uses_the_sources_that_work() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM)
-        .with_cluster_lanes()
-        .administered()
-        .allowing(DOWN)
-        .start_with(0)
-        .await?;
+    let mut cluster = Setup::new(PROGRAM).administered().allowing(DOWN).start_with(0).await?;
     for command in [
         "source set missing --address 192.0.2.1",
         "source set closed --proxy 127.0.0.1:1",
@@ -53,12 +48,7 @@ async fn mail_uses_the_sources_that_work() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn mail_waits_while_its_pool_is_down() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM)
-        .with_cluster_lanes()
-        .administered()
-        .allowing(DOWN)
-        .start_with(0)
-        .await?;
+    let mut cluster = Setup::new(PROGRAM).administered().allowing(DOWN).start_with(0).await?;
     cluster.administer("source set missing --address 192.0.2.1").await?;
     cluster.administer("source set good --address 127.0.9.1").await?;
     cluster.administer("pool add-rule missing --sender-domain acme.example").await?;

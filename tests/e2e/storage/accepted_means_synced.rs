@@ -10,10 +10,7 @@ const SERVICES: [&str; 2] = ["ingest", "delivery"];
 
 #[tokio::test]
 async fn lazy_sync_is_refused() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .with_cluster_lanes()
-        .syncing_lazily()
-        .allowing("error: prepare the queue");
+    let setup = Setup::new(PROGRAM).syncing_lazily().allowing("error: prepare the queue");
     let mut cluster = setup.start().await?;
     for verb in SERVICES {
         cluster.start_service(&Service::new(verb, verb))?;
@@ -29,7 +26,7 @@ async fn lazy_sync_is_refused() -> anyhow::Result<()> {
 #[tokio::test]
 async fn allowed_lazy_sync_logs_a_warning() -> anyhow::Result<()> {
     let warning = "nats.sync is allow-lazy: a power cut can lose accepted mail";
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().syncing_lazily().allowing(warning);
+    let setup = Setup::new(PROGRAM).syncing_lazily().allowing(warning);
     let mut cluster = setup.start().await?;
     for verb in SERVICES {
         let environment = &[("POSTRIDER__NATS__SYNC", "allow-lazy")];
@@ -47,7 +44,7 @@ async fn allowed_lazy_sync_logs_a_warning() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn replicas_need_ordered_disks() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().allowing("error: prepare the queue");
+    let setup = Setup::new(PROGRAM).allowing("error: prepare the queue");
     let mut cluster = setup.start().await?;
     for verb in SERVICES {
         let environment = &[("POSTRIDER__NATS__REPLICAS", "3")];

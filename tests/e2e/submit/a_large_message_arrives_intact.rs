@@ -14,7 +14,7 @@ const SIZE: usize = 2 << 20;
 
 #[tokio::test]
 async fn a_large_raw_message_arrives_unchanged() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
     let api = cluster.api(0)?;
     let raw = message_of(SIZE);
     let sent = api
@@ -40,7 +40,7 @@ async fn a_large_raw_message_arrives_unchanged() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_large_attachment_is_encoded_and_arrives() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(1).await?;
+    let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let api = cluster.api(0)?;
     let mut request = letter("ann@gmail.example");
     let Some(Content::Parts(parts)) = &mut request.content else {

@@ -18,7 +18,7 @@ struct Faulty {
 
 #[tokio::test]
 async fn a_refused_message_queues_nothing() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).start_with(0).await?;
     a_wrong_field_is_named_with_its_remedy(&cluster).await?;
     a_caller_without_a_valid_key_is_refused(&cluster).await?;
     the_command_line_passes_the_refusal_on(&cluster).await?;

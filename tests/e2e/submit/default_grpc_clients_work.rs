@@ -24,7 +24,7 @@ const WATCH_X: &[u8] = b"\0\0\0\0\x03\x0a\x01x";
 
 #[tokio::test]
 async fn default_grpc_clients_work() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).start_with(0).await?;
     let api = cluster.api(0)?;
     for encoding in [CompressionEncoding::Gzip, CompressionEncoding::Zstd] {
         let client = api.submission().send_compressed(encoding);

@@ -13,8 +13,7 @@ const RECIPIENTS: usize = 900;
 
 #[tokio::test]
 async fn mail_is_accepted_when_storing_events_fails() -> anyhow::Result<()> {
-    let mut cluster =
-        Setup::new(PROGRAM).with_cluster_lanes().saying_anything().start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).saying_anything().start_with(0).await?;
     let api = cluster.api(0)?;
     broker::seal_stream(cluster.nats_url()?, "EVENTS").await?;
     let many: Vec<String> =

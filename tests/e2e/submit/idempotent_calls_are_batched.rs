@@ -14,7 +14,7 @@ const MESSAGES: usize = 200;
 
 #[tokio::test]
 async fn idempotent_calls_are_batched_and_sent_once() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
     let mut books = Books::default();
     submit(&cluster, 0..MESSAGES, &mut books).await?;

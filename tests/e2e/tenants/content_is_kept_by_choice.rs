@@ -19,7 +19,7 @@ const FLOOD_BYTES: usize = 128 << 10;
 
 #[tokio::test]
 async fn content_is_kept_by_choice() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().tenant("globex").administered();
+    let setup = Setup::new(PROGRAM).tenant("globex").administered();
     // The database is stopped on purpose. CONTENT gets 1 MiB.
     let setup = setup.with_postgres().saying_anything();
     let setup = setup.configured(|config| config.nats.event_bytes = "16MiB".into());
