@@ -8,7 +8,7 @@
 chosen = $(addprefix $1/,$(or $(WHAT),$2))
 
 # Runs if WHAT is missing or unknown.
-lint/% generate/% proof/% soak/% interop/% chart/% bench/%:
+test/% lint/% generate/% proof/% soak/% interop/% chart/% bench/%:
 	@echo 'make $(@D) needs one of these choices$(if $(WHAT), instead of WHAT=$*):' >&2
 	@awk -F ':.*## ' 'sub("^$(@D)/", "WHAT=") && NF > 1 { printf "  %-19s%s\n", $$1, $$2 }' Makefile >&2
 	@exit 2
@@ -52,11 +52,19 @@ tools: ## Install nats-server, redis-server and PostgreSQL
 
 ##@ Check a change
 
-check: lint/rust lint/docs test ## Check the format, the lints and the API docs, and run all tests
+check: lint/rust lint/docs test/all ## Check the format, the lints and the API docs, and run both tiers of tests
 
-# FILTER="a_killed_ a_full_" selects tests.
-test: tools ## Run all tests, with small numbers of messages
-	@tests/scripts/test.sh $(FILTER)
+# FILTER="a_killed_ a_full_" selects tests, from both tiers.
+test: $(call chosen,test,fast) ## Run the tests, with small numbers of messages; by default the fast tier
+
+test/fast: tools ## Run all unit tests, and the cluster tests that take seconds
+	@tests/scripts/test.sh fast $(FILTER)
+
+test/slow: tools ## Run the cluster tests in tests/slow.txt, and the doctests
+	@tests/scripts/test.sh slow $(FILTER)
+
+test/all: tools ## Run both tiers
+	@tests/scripts/test.sh all $(FILTER)
 
 fmt: ## Format the code
 	cargo fmt --all
@@ -123,7 +131,7 @@ generate/pictures: tools build ## Take the pictures of the console again: docs/i
 
 proof: $(call chosen,proof,cluster) ## Prove the guarantees; by default with the cluster tests at full size (needs root and an idle machine)
 
-# The cluster tests that have a larger size (tests/src/fault.rs) or run only in `make proof`. `make test` runs all others in full.
+# The cluster tests that have a larger size (tests/src/fault.rs) or run only in `make proof`. `make check` runs all others in full.
 # They are prerequisites, so that make fails if one of the files is renamed.
 PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   faults/a_full_queue_loses_nothing \

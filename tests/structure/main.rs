@@ -9,6 +9,7 @@ mod folders_depend_one_way;
 mod sources;
 mod the_arrows_point_one_way;
 mod the_config_reference_is_the_types;
+mod the_fast_tier_covers_the_readme;
 mod the_fuzzed_module_stands_alone;
 mod the_openapi_document_is_current;
 mod workspace;
