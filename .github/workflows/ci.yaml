@@ -16,11 +16,16 @@ permissions:
 jobs:
   check:
     if: github.event_name != 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        # The jobs of .ci/run.
+        job: [files, rust, test, slow, clients, chart]
+    name: ${{ matrix.job }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
     env:
       REQUIRE_TOOLS: "1"
-      CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v5
         with:
@@ -31,15 +36,29 @@ jobs:
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           rustup default "$version"
       - uses: Swatinem/rust-cache@v2
+        if: matrix.job != 'files'
+        with:
+          # All but the lints use the build of the tests, which has the most dependencies.
+          shared-key: ${{ matrix.job == 'rust' && 'lints' || 'build' }}
+          save-if: ${{ matrix.job == 'rust' || matrix.job == 'test' }}
       - uses: actions/setup-go@v6
+        if: matrix.job == 'clients' || matrix.job == 'chart'
         with:
           go-version-file: helm/test/go.mod
           cache-dependency-path: helm/test/go.sum
       - uses: actions/setup-node@v5
+        if: matrix.job == 'clients'
         with:
           node-version: 20
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.job }}
+      - uses: actions/upload-artifact@v5
+        if: ${{ !cancelled() && (matrix.job == 'test' || matrix.job == 'slow') }}
+        with:
+          name: times-and-logs-${{ matrix.job }}
+          path: |
+            target/test-times.tsv
+            target/test-logs
 
   advisories:
     runs-on: ubuntu-24.04

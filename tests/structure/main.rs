@@ -6,6 +6,7 @@ mod every_member_has_its_paragraph;
 mod every_name_has_its_own_let;
 mod folders_are_easy_to_scan;
 mod folders_depend_one_way;
+mod github_runs_every_ci_job;
 mod sources;
 mod the_arrows_point_one_way;
 mod the_config_reference_is_the_types;
