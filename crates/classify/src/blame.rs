@@ -97,7 +97,7 @@ mod tests {
     /// Tells whether a reply is final.
     fn judge() -> impl Fn(SmtpStage, &str) -> Permanence {
         let provider = Provider::new("example.com");
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         move |stage, line| classifier.judge(stage, &reply(line), &provider).permanence
     }
 
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn another_exchanger_is_asked_where_a_server_speaks_of_itself() {
         let provider = Provider::new("example.com");
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         for (stage, line, expected) in [
             (SmtpStage::MailFrom, "452 4.3.1 insufficient system storage", true),
             (SmtpStage::MailFrom, "451 4.3.0 queue file write error", true),

@@ -1,21 +1,26 @@
 //! Combines reply codes and phrases into one diagnosis.
 
+use std::sync::LazyLock;
+
 use model::{Permanence, Provider, Reply, Verdict};
 
 use crate::rules::{Rule, Rules, plain};
-use crate::{Diagnosis, Fault, Reason, Refusal, RulesError, SmtpStage, blame, codes};
+use crate::{Diagnosis, Fault, Reason, Refusal, SmtpStage, blame, codes};
+
+/// Compiled when the first refusal is judged, and shared by all services of a process (ADR 89).
+static BUILTIN: LazyLock<Rules> =
+    LazyLock::new(|| include_str!("../rules.toml").parse().expect("the built-in rules are valid"));
 
 /// Judges refusals by the rules and the codes.
 #[derive(Debug)]
 pub struct Classifier {
-    pub(crate) rules: Rules,
+    pub(crate) rules: &'static LazyLock<Rules>,
 }
 
 impl Classifier {
     /// A classifier with the rules that come with this crate.
-    pub fn builtin() -> Result<Self, RulesError> {
-        let rules = include_str!("../rules.toml").parse()?;
-        Ok(Self { rules })
+    pub fn builtin() -> Self {
+        Self { rules: &BUILTIN }
     }
 
     /// Decides what delivery does about the refusal `reply` from `provider` at `stage`. Not for positive replies.
@@ -126,7 +131,7 @@ mod tests {
 
     /// Judges a reply to RCPT TO.
     fn judge(code: u16, enhanced: &str, text: &str) -> Verdict {
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         let reply = reply(code, enhanced, text);
         classifier.judge(SmtpStage::RcptTo, &reply, &somebody())
     }
@@ -235,7 +240,7 @@ mod tests {
 
     #[test]
     fn the_common_servers_are_understood() {
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         for (code, enhanced, text, class) in SAMPLES {
             let reply = reply(code, enhanced, text);
             let verdict = classifier.judge(SmtpStage::RcptTo, &reply, &somebody());
@@ -258,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_refused_sender_kills_no_address() {
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         for text in [
             "550 This host does not accept mail from your network",
             "550 Too many invalid recipients",
@@ -287,7 +292,7 @@ mod tests {
 
     #[test]
     fn before_rcpt_nothing_speaks_of_the_address() {
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         for stage in [
             SmtpStage::Connect,
             SmtpStage::Greeting,
@@ -312,7 +317,7 @@ mod tests {
 
     #[test]
     fn the_explanation_claims_no_more_than_the_verdict() {
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         let explain = |text| classifier.diagnose(&Refusal::read(text)).explanation();
         assert_eq!(
             explain("550 5.1.1 User unknown"),

@@ -32,5 +32,4 @@ pub use diagnosis::Diagnosis;
 pub use limited::Limited;
 pub use reason::{Fault, Reason};
 pub use refusal::Refusal;
-pub use rules::RulesError;
 pub use stage::SmtpStage;

@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_temporary_refusal_may_hide_a_limit_unless_it_names_another_cause() {
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         for (line, expected) in [
             ("451 4.3.0 Temporary system problem", true),
             ("451 4.7.1 Try again later", true),
@@ -82,7 +82,7 @@ mod tests {
     fn a_refusal_says_what_is_limited() {
         use Limited::{Connections, Mailbox, Rate};
 
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         for (line, expected) in [
             ("450 4.7.1 Error: rate limited, slow down", Some(Rate)),
             ("421 4.7.0 Too many concurrent SMTP connections", Some(Connections)),

@@ -11,7 +11,7 @@ use crate::{Limited, Reason, Refusal, words};
 
 /// Why the rules cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum RulesError {
+pub(crate) enum RulesError {
     /// The rules do not parse.
     #[error("the classification rules do not parse")]
     Syntax(#[from] toml::de::Error),
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn every_phrase_is_in_its_wording_and_nothing_shadows_it() {
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         let rules: Rules = RULES.parse().unwrap();
         let mut wrong = Vec::new();
         let file = file();
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn every_wording_of_a_limit_names_that_limit() {
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         let file = file();
         for limit in &file.limit {
             for (phrase, wording) in &limit.says {
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn every_doubt_keeps_its_wording_from_suppressing() {
-        let classifier = Classifier::builtin().unwrap();
+        let classifier = Classifier::builtin();
         let file = file();
         for (phrase, wording) in file.doubt {
             let line = plain(&Refusal::read(&wording));

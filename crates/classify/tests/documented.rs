@@ -7,7 +7,7 @@ const DOCUMENTED: &str = include_str!("documented.txt");
 
 #[test]
 fn what_providers_document_is_understood() {
-    let classifier = Classifier::builtin().unwrap();
+    let classifier = Classifier::builtin();
     let lines = DOCUMENTED.lines().filter(|line| !line.starts_with('#'));
     let mut wrong = Vec::new();
     for (expected, reply) in lines.filter_map(|line| line.split_once(" | ")) {

@@ -24,9 +24,11 @@ fn used() -> Duration {
 }
 
 fn main() {
-    let classifier = Classifier::builtin().expect("the built-in rules are valid");
+    let classifier = Classifier::builtin();
     let mut mails: Vec<Vec<u8>> = SAMPLES.split("=== ").skip(1).map(as_mail).collect();
     mails.extend((0..mails.len()).map(standard));
+    // The first use compiles the rules.
+    mails.iter().for_each(|mail| _ = judge(mail, &classifier));
     let started = used();
     let mut read = 0_u32;
     let mut recipients = 0_u32;

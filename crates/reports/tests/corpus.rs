@@ -87,7 +87,7 @@ fn is_right(row: &Value, found: &[Judged]) -> bool {
 #[test]
 #[ignore = "needs a collection of bounces that is not in the repository: `make interop WHAT=corpus`"]
 fn reports_of_the_world_are_understood() {
-    let classifier = Classifier::builtin().unwrap();
+    let classifier = Classifier::builtin();
     let mut all = 0_u32;
     let mut wrong = Vec::new();
     let mut wrongly_suppressed = Vec::new();
@@ -121,7 +121,7 @@ fn reports_of_the_world_are_understood() {
 #[test]
 #[ignore = "needs a collection of bounces that is not in the repository: `make interop WHAT=corpus`"]
 fn replies_of_the_world_are_understood() {
-    let classifier = Classifier::builtin().unwrap();
+    let classifier = Classifier::builtin();
     let mut right = 0_u32;
     let mut all = 0_u32;
     let mut wrongly_suppressed = Vec::new();

@@ -2,8 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-use std::sync::LazyLock;
-
 use classify::Classifier;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -11,8 +9,6 @@ use proptest::sample::{Index, select};
 use reports::Kind;
 
 const SAMPLES: &str = include_str!("samples.txt");
-
-static CLASSIFIER: LazyLock<Option<Classifier>> = LazyLock::new(|| Classifier::builtin().ok());
 
 /// Samples with pieces moved elsewhere, and bytes in between.
 fn damaged() -> impl Strategy<Value = Vec<u8>> {
@@ -56,7 +52,7 @@ proptest! {
         if let Kind::Delivery(recipients) = reports::read(&mail).kind {
             prop_assert!(!recipients.is_empty());
             for recipient in recipients {
-                let found = CLASSIFIER.as_ref().unwrap().diagnose_report(&recipient.said, recipient.status, None);
+                let found = Classifier::builtin().diagnose_report(&recipient.said, recipient.status, None);
                 prop_assert!(!found.suppresses || found.reason.ends_an_address(), "{found:?}");
             }
         }

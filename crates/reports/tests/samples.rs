@@ -15,7 +15,7 @@ fn judged(recipient: &Recipient, classifier: &Classifier) -> String {
 
 #[test]
 fn each_servers_bounces_are_read() {
-    let classifier = Classifier::builtin().unwrap();
+    let classifier = Classifier::builtin();
     let mut wrong = Vec::new();
     for sample in SAMPLES.split("=== ").skip(1) {
         let (title, mail) = sample.split_once('\n').unwrap();

@@ -111,7 +111,7 @@ struct Judge {
 impl Judge {
     fn new() -> anyhow::Result<Self> {
         Ok(Self {
-            classifier: Classifier::builtin().context("read the built-in classification rules")?,
+            classifier: Classifier::builtin(),
             providers: Providers::with(vec![]).context("read the built-in provider rules")?,
         })
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use classify::Classifier;
+use futures_util::future::BoxFuture;
 use model::Clock;
 use runtime::{HttpLimits, Pages, ServiceHealth, Shutdown, Tasks, serve_http_with};
 use tokio::net::TcpListener;
@@ -70,7 +71,7 @@ impl Console {
             visits: InProgress::new(MAX_VISITS),
             sessions: Sessions::new(&config, Arc::clone(&deps.clock))?,
             trusted_proxies: config.trusted_proxies,
-            classifier: Classifier::builtin().context("read the classification rules")?,
+            classifier: Classifier::builtin(),
             clock: deps.clock,
         };
         let address = listener.local_addr();
@@ -101,7 +102,11 @@ impl Console {
     }
 
     /// Serves until `shutdown`.
-    pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
+    pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(self.serve(shutdown))
+    }
+
+    async fn serve(self, shutdown: Shutdown) -> anyhow::Result<()> {
         tracing::info!(address = %self.address, "console is listening");
         self.health.ready();
         let tasks = Tasks::new(shutdown);

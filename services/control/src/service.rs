@@ -23,6 +23,7 @@ use api::v1::tracking_server::TrackingServer;
 use api::v1::warm_ups_server::WarmUpsServer;
 use api::v1::webhooks_server::WebhooksServer;
 use classify::Classifier;
+use futures_util::future::BoxFuture;
 use message_log::MessageLog;
 use model::{Clock, DirectoryRecord};
 use queue::Queue;
@@ -91,7 +92,15 @@ pub struct Deps {
 /// Loads the records, starts the background work in `tasks`, and returns the services.
 ///
 /// The services trust the caller that ingest's admission has put into each request. So serve them only behind it.
-pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Result<Routes> {
+pub fn start<'a>(
+    deps: Deps,
+    access: &'a Access,
+    tasks: &'a Tasks,
+) -> BoxFuture<'a, anyhow::Result<Routes>> {
+    Box::pin(start_services(deps, access, tasks))
+}
+
+async fn start_services(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Result<Routes> {
     let erasures;
     (erasures, deps.history) = follow_erasures(&deps.records, deps.history.clone()).await;
     let Deps { queue, records, history, clock, metrics, .. } = &deps;
@@ -119,7 +128,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let suppressions =
         suppressions::start(list, queue, feed.clone(), &logged, Arc::clone(clock), memory, tasks)
             .await?;
-    let operations = operations(&deps, tenants.clone(), logged.clone(), tasks).await?;
+    let operations = operations(&deps, tenants.clone(), logged.clone(), tasks).await;
     let sealer = deps.domains.sealer.clone();
     let dialable = deps.webhook_addresses.clone();
     let webhooks = webhooks::start(queue, records, tenants.clone(), sealer, dialable).await;
@@ -176,8 +185,8 @@ async fn operations(
     tenants: Tenants,
     logged: Logged,
     tasks: &Tasks,
-) -> anyhow::Result<OperationsService> {
-    let classifier = Classifier::builtin().context("read the built-in classification rules")?;
+) -> OperationsService {
+    let classifier = Classifier::builtin();
     let orders = Orders {
         known: deps.records.follow().await,
         publisher: deps.queue.publisher(),
@@ -189,7 +198,7 @@ async fn operations(
     let (snapshots, taking) =
         Snapshots::follow(&deps.queue, &orders, &deps.metrics, problems.local_reporter());
     tasks.keep("count waiting mail", taking);
-    Ok(OperationsService {
+    OperationsService {
         snapshots,
         problems: problems.clone(),
         orders,
@@ -203,7 +212,7 @@ async fn operations(
             tenants,
             guard: GuardRecords::new(deps.records.follow().await, &deps.metrics),
         },
-    })
+    }
 }
 
 /// Builds the service `Problems`, and starts the checks of shared state.

@@ -335,7 +335,7 @@ pub(crate) mod tests {
     fn refusals_of_the_sender_are_retried_late() {
         let delays = [60, 60, 60, 3600].map(Duration::from_secs);
         let judge = Judge {
-            classifier: Classifier::builtin().unwrap(),
+            classifier: Classifier::builtin(),
             backoff: Backoff::new(delays.into()).unwrap(),
         };
         let pause = |by, code, text: &str| {
@@ -361,7 +361,7 @@ pub(crate) mod tests {
     #[test]
     fn a_paced_refusal_skips_the_schedule_three_times() {
         let judge = Judge {
-            classifier: Classifier::builtin().unwrap(),
+            classifier: Classifier::builtin(),
             backoff: Backoff::new([100, 10_000].map(Duration::from_secs).into()).unwrap(),
         };
         let pauses = [0, 1, 2, 3, 4].map(|attempt| {
@@ -381,7 +381,7 @@ pub(crate) mod tests {
     #[test]
     fn only_a_refusal_of_the_address_marks_it_dead() {
         let judge = Judge {
-            classifier: Classifier::builtin().unwrap(),
+            classifier: Classifier::builtin(),
             backoff: Backoff::new(vec![Duration::from_secs(60)]).unwrap(),
         };
         let is_dead = |by, code, enhanced: &str, text: &str| {

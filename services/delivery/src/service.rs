@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use classify::Classifier;
+use futures_util::future::BoxFuture;
 use model::Clock;
 use queue::{Members, Queue};
 use redis_state::History;
@@ -98,7 +99,11 @@ impl Delivery {
     }
 
     /// Sends mail until `shutdown`. Then finishes the jobs in progress, or returns them.
-    pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
+    pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(self.serve(shutdown))
+    }
+
+    async fn serve(self, shutdown: Shutdown) -> anyhow::Result<()> {
         let Self { config, deps, connector } = self;
         let queue = deps.queue.clone();
         let history = deps.history.clone();
@@ -204,7 +209,8 @@ async fn assemble(
         ..
     } = deps;
     let bodies = shared_bodies(&queue, tasks).await?;
-    let judge = Arc::new(judge(config)?);
+    let judge =
+        Arc::new(Judge { classifier: Classifier::builtin(), backoff: config.backoff.clone() });
     let duplicates = Duplicates::default();
     let settler = Arc::new(Settler {
         publisher: queue.publisher(),
@@ -329,11 +335,6 @@ fn limiter(
     limits::observe(&deps.metrics, &limiter);
     tasks.keep("store learned limits", Arc::clone(&limiter).keep());
     Ok(limiter)
-}
-
-fn judge(config: &Config) -> anyhow::Result<Judge> {
-    let classifier = Classifier::builtin().context("read the built-in classification rules")?;
-    Ok(Judge { classifier, backoff: config.backoff.clone() })
 }
 
 /// Runs the periodic work of the sites every second, until shutdown.

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use api::internal::BlocklistRecord;
 use axum::Router;
 use classify::Classifier;
+use futures_util::future::BoxFuture;
 use message_log::MessageLog;
 use model::{ByteSize, Clock, Domain, RecipientKey};
 use queue::Queue;
@@ -114,7 +115,11 @@ impl Feedback {
     }
 
     /// Accepts reports until `shutdown`. Then finishes those in progress.
-    pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
+    pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(self.serve(shutdown))
+    }
+
+    async fn serve(self, shutdown: Shutdown) -> anyhow::Result<()> {
         let address = self.local_addr()?;
         let Self { config, deps, listener, web, pages } = self;
         let tasks = Tasks::new(shutdown.child());
@@ -263,7 +268,7 @@ fn reader(
         repeats: Repeats::new(deps.history.clone(), addressees.max_age),
         judge: Judge {
             addressees,
-            classifier: Classifier::builtin().context("read the built-in classification rules")?,
+            classifier: Classifier::builtin(),
             providers: Providers::with(vec![]).context("read the built-in provider rules")?,
         },
         tenants,

@@ -14,6 +14,7 @@ use access::own_mail::{Letters, OwnMail};
 use access::people::People;
 use anyhow::Context as _;
 use axum::Router;
+use futures_util::future::BoxFuture;
 use model::Clock;
 use queue::Queue;
 use redis_state::History;
@@ -133,7 +134,16 @@ impl Ingest {
 
     /// Serves mail, and the other calls of the API in `routes`, until the shutdown of `tasks`. Then finishes the open
     /// calls, and waits for `tasks`.
-    pub async fn run(self, access: Access, routes: Routes, tasks: Tasks) -> anyhow::Result<()> {
+    pub fn run(
+        self,
+        access: Access,
+        routes: Routes,
+        tasks: Tasks,
+    ) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(self.serve(access, routes, tasks))
+    }
+
+    async fn serve(self, access: Access, routes: Routes, tasks: Tasks) -> anyhow::Result<()> {
         let Self { config, deps, listener, certificate, smtp, public, own_mail: (_, letters) } =
             self;
         let drain_deadline = config.drain_deadline;
@@ -196,7 +206,7 @@ async fn start_services(
     let readiness = readiness(deps, reporter, directory.clone(), tasks);
     let largest_call = Memory::largest_call(config.memory);
     let agent = agent(config, memory, deps, readiness, directory.clone(), tasks).await?;
-    let bouncer = bouncer(deps, directory.clone(), agent.clone()).await?;
+    let bouncer = bouncer(deps, directory.clone(), agent.clone()).await;
     tasks.keep_draining("send bounce mail", bouncer.run(tasks.shutdown().clone()));
     let erasures = deps.records.erasures().await;
     let routes = routes

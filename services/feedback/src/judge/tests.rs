@@ -20,7 +20,7 @@ fn judge() -> Judge {
             feedback_loops: [RecipientKey::of(&FBL.parse().unwrap())].into(),
             is_return_path: Box::new(|name| name.as_str() == "bounces.shop.example"),
         }),
-        classifier: Classifier::builtin().unwrap(),
+        classifier: Classifier::builtin(),
         providers: Providers::with(vec![]).unwrap(),
     }
 }

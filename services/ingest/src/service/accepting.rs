@@ -107,15 +107,15 @@ pub(super) async fn bouncer(
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
     agent: SubmissionAgent,
-) -> anyhow::Result<Bouncer> {
-    Ok(Bouncer {
+) -> Bouncer {
+    Bouncer {
         failures: deps.queue.failures(),
         history: deps.history.clone(),
         directory,
         webhooks: deps.records.follow().await,
-        classifier: Classifier::builtin().context("read the built-in classification rules")?,
+        classifier: Classifier::builtin(),
         agent,
-    })
+    }
 }
 
 /// Whether ingest accepts mail, and the tasks that watch the queue.

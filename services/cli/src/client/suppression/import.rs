@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use anyhow::Context as _;
 use api::v1::{
     ImportSuppressionsRequest, ImportSuppressionsResponse, ImportedAddress, SuppressionReason,
     SuppressionScope,
@@ -224,11 +223,10 @@ impl Addresses {
             .delimiter(delimiter)
             .from_reader(Numbered { file, line: Cursor::default() });
         let mut records = reader.into_byte_records().peekable();
-        let classifier = Classifier::builtin();
         Ok(Self {
             columns: columns(&mut records, args.column.as_deref())?,
             records,
-            classifier: classifier.context("read the built-in classification rules")?,
+            classifier: Classifier::builtin(),
             reason: args.reason.map(SuppressionReason::from),
             scope: args.scope.scope(),
             list: args.scope.list(),

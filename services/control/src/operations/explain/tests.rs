@@ -65,7 +65,7 @@ fn case<'a>(status: &'a JobStatus, last: &'a Event) -> Case<'a> {
 
 /// The cause, the minute of the expected attempt, and the whole explanation.
 fn explain(case: &Case<'_>) -> (Cause, Option<i64>, Explanation) {
-    let explained = case.explain(&Classifier::builtin().unwrap());
+    let explained = case.explain(&Classifier::builtin());
     let expected = explained.expected_at.as_ref();
     let expected = expected.map(|time| (time.seconds - 1_800_000_000) / 60);
     (explained.cause(), expected, explained)

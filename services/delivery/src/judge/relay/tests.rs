@@ -31,7 +31,7 @@ impl Relay {
         let delays = [60, 300, 900, 1800].map(Duration::from_secs);
         Self {
             judge: Judge {
-                classifier: Classifier::builtin().unwrap(),
+                classifier: Classifier::builtin(),
                 backoff: Backoff::new(delays.into()).unwrap(),
             },
             answers: RelayAnswers::default(),

@@ -65,7 +65,7 @@ fn refused(to: &str, text: &str) -> Failure {
 fn written(failures: &[Failure]) -> String {
     let to = "orders@acme.example".parse().unwrap();
     let from = "postmaster@bounces.acme.example".parse().unwrap();
-    let mail = write(failures, &to, &from, &Classifier::builtin().unwrap());
+    let mail = write(failures, &to, &from, &Classifier::builtin());
     let made =
         canonicalise(&mail, None, ID.parse().unwrap(), Dated::Now(Timestamp::UNIX_EPOCH)).unwrap();
     assert_eq!(made.from, from);

@@ -1,8 +1,4 @@
-use std::sync::LazyLock;
-
 use super::*;
-
-static CLASSIFIER: LazyLock<Classifier> = LazyLock::new(|| Classifier::builtin().unwrap());
 
 /// What the second line of a file says.
 fn read(file: [&str; 2]) -> String {
@@ -13,7 +9,7 @@ fn read(file: [&str; 2]) -> String {
     });
     let columns = Columns::under(&header, None);
     let columns = columns.unwrap_or_else(|| Columns::without_header(&header));
-    let (read, problem) = match columns.read(&line, None, &CLASSIFIER) {
+    let (read, problem) = match columns.read(&line, None, &Classifier::builtin()) {
         Line::Suppress(read, problem) => (read, problem),
         Line::LeaveOut(_) => return "left out".to_owned(),
         Line::Refuse(_) => return "refused".to_owned(),
@@ -93,7 +89,7 @@ fn exports_can_be_imported() {
     let lines = lines.has_headers(false).from_reader(line.as_bytes());
     let line = lines.into_records().next().unwrap().unwrap();
     let columns = Columns::under(&StringRecord::from(HEADER.to_vec()), None).unwrap();
-    let Line::Suppress(read, problem) = columns.read(&line, None, &CLASSIFIER) else {
+    let Line::Suppress(read, problem) = columns.read(&line, None, &Classifier::builtin()) else {
         panic!("{line:?} is not imported");
     };
     assert_eq!(problem, None);
