@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use futures_util::future::LocalBoxFuture;
 
 use crate::client::flow::{limit, problems, suspend, tls, top};
 use crate::client::log::{self, stats, usage};
@@ -120,7 +121,12 @@ pub enum Command {
 
 impl Command {
     /// Runs the command, and returns its exit code. The caller prints an error, as a [`Failure`](crate::print::Failure).
-    pub async fn run(&self) -> anyhow::Result<ExitCode> {
+    pub fn run(&self) -> LocalBoxFuture<'_, anyhow::Result<ExitCode>> {
+        // Boxed, so that the body is compiled in this package (ADR 89).
+        Box::pin(self.dispatch())
+    }
+
+    async fn dispatch(&self) -> anyhow::Result<ExitCode> {
         match self {
             Self::Send(args) => send::run(args).await,
             Self::Status(args) => status::run(args).await,

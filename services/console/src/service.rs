@@ -103,6 +103,7 @@ impl Console {
 
     /// Serves until `shutdown`.
     pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, anyhow::Result<()>> {
+        // Boxed, so that the body is compiled in this package (ADR 89).
         Box::pin(self.serve(shutdown))
     }
 

@@ -97,6 +97,7 @@ pub fn start<'a>(
     access: &'a Access,
     tasks: &'a Tasks,
 ) -> BoxFuture<'a, anyhow::Result<Routes>> {
+    // Boxed, so that the body is compiled in this package (ADR 89).
     Box::pin(start_services(deps, access, tasks))
 }
 

@@ -100,6 +100,7 @@ impl Delivery {
 
     /// Sends mail until `shutdown`. Then finishes the jobs in progress, or returns them.
     pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, anyhow::Result<()>> {
+        // Boxed, so that the body is compiled in this package (ADR 89).
         Box::pin(self.serve(shutdown))
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use message_log::MessageLog;
 use model::Clock;
 use queue::Queue;
@@ -38,7 +39,16 @@ pub struct Deps {
 }
 
 /// Passes events on until `shutdown`. Then finishes the open requests.
-pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Result<()> {
+pub fn run(
+    config: Config,
+    deps: Deps,
+    shutdown: Shutdown,
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    // Boxed, so that the body is compiled in this package (ADR 89).
+    Box::pin(serve(config, deps, shutdown))
+}
+
+async fn serve(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Result<()> {
     let tasks = Tasks::new(shutdown.child());
     let drain_deadline = config.webhooks.timeout + DRAIN_GRACE;
     let erasures = deps.records.erasures().await;

@@ -116,6 +116,7 @@ impl Feedback {
 
     /// Accepts reports until `shutdown`. Then finishes those in progress.
     pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, anyhow::Result<()>> {
+        // Boxed, so that the body is compiled in this package (ADR 89).
         Box::pin(self.serve(shutdown))
     }
 

@@ -140,6 +140,7 @@ impl Ingest {
         routes: Routes,
         tasks: Tasks,
     ) -> BoxFuture<'static, anyhow::Result<()>> {
+        // Boxed, so that the body is compiled in this package (ADR 89).
         Box::pin(self.serve(access, routes, tasks))
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures_util::future::BoxFuture;
 use hickory_server::Server;
 use model::Clock;
 use runtime::{Shutdown, Tasks};
@@ -123,7 +124,12 @@ impl Mailsim {
     }
 
     /// Simulates the providers until shutdown. Then lets sessions finish their current message.
-    pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
+    pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, anyhow::Result<()>> {
+        // Boxed, so that the body is compiled in this package (ADR 89).
+        Box::pin(self.serve(shutdown))
+    }
+
+    async fn serve(self, shutdown: Shutdown) -> anyhow::Result<()> {
         let tasks = Tasks::new(shutdown.child());
         tracing::info!(dns = %self.dns_addr, mx_port = self.mx_port, "mailsim is up");
         tasks.spawn_vital("dns", serve_dns(self.dns, tasks.shutdown().clone()));
