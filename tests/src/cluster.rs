@@ -43,7 +43,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// One tenant and [`world`], run by the program at `program`. In `make test` the queue has one lane, as on one
+    /// One tenant and [`world`], run by the program at `program`. Outside `make proof` the queue has one lane, as on one
     /// machine, because setting up a cluster's streams would take longer than most tests.
     pub fn new(program: &str) -> Self {
         let mut config = world();

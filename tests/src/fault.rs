@@ -17,7 +17,7 @@ const BACKLOG: usize = 200_000;
 /// How long `make proof` pauses a process.
 const STANDSTILL: Duration = Duration::from_secs(40);
 
-/// `small` in `make test`, `full` in `make proof`, which sets `POSTRIDER_PROOF`.
+/// `small` by default, `full` in `make proof`, which sets `POSTRIDER_PROOF`.
 pub fn sized<T>(small: T, full: T) -> T {
     match runtime::environment("POSTRIDER_PROOF") {
         Some(_) => full,

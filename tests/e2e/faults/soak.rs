@@ -1,4 +1,4 @@
-//! A large sender's day: `make soak` runs these tests at full size, and `make test` runs small forms.
+//! A large sender's day: `make soak` runs these tests at full size, and the slow tier runs small forms.
 
 mod a_campaign_leaves_a_small_queue;
 mod different_messages_need_little_memory;

@@ -19,8 +19,8 @@ const CONNECTIONS: u32 = 10;
 /// How much a limit may be exceeded.
 const TOLERANCE: f64 = 1.02;
 /// The share of the limit that must be used over [`MEASURED`] after the fault begins, while both
-/// workers have a backlog. Later, one finishes first and the other keeps to its share. In
-/// `make test` it is enough that sending continues.
+/// workers have a backlog. Later, one finishes first and the other keeps to its share. Outside
+/// `make proof` it is enough that sending continues.
 const USED: [f64; 2] = [0.2, 0.7];
 /// Seconds.
 const MEASURED: f64 = 20.0;

@@ -40,7 +40,7 @@ struct Case {
 
 fn cases() -> Vec<Case> {
     let of = |(at, command): (usize, &'static str)| {
-        // In `make test`, the ways take turns. `make proof` and the SMTP client's own tests try each with every reply.
+        // By default, the ways take turns. `make proof` and the SMTP client's own tests try each with every reply.
         let said = REPLIES.lines().enumerate().flat_map(|(line, reply)| {
             let ways = WAYS.iter().cycle().skip(line + at).take(sized(1, WAYS.len()));
             ways.map(move |way| format!("{way}{reply}"))

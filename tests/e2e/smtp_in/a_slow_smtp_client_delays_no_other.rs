@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::PROGRAM;
 
-/// The number of idle, logged-in clients: in `make test`, and in `make proof`.
+/// The number of idle, logged-in clients: by default, and in `make proof`.
 const SOME: usize = 500;
 const ALL: usize = 5000;
 /// How many of them connect at once.

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::PROGRAM;
 
-/// The number of concurrent wrong passwords: in `make test`, and in `make proof`.
+/// The number of concurrent wrong passwords: by default, and in `make proof`.
 const GUESSES: usize = 100;
 const MORE: usize = 1000;
 /// How many guessing clients connect at once.

@@ -170,7 +170,7 @@ impl Pair {
     /// Starts two clusters with one worker each, and two tenants. The first tenant must not affect
     /// the second.
     ///
-    /// `make proof` measures milliseconds, on an idle machine. `make test` only detects stuck mail.
+    /// `make proof` measures milliseconds, on an idle machine. Other runs only detect stuck mail.
     pub(crate) async fn start(setup: Setup) -> anyhow::Result<Self> {
         let noise = sized(NOISE, 0.0);
         let (troubled, quiet) = setup.start_pair(1).await?;
