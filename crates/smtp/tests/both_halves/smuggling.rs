@@ -132,7 +132,7 @@ async fn hand_in(settings: &Settings, envelope: &str, content: &[u8]) -> (String
     (rest, mailbox.0)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn random_input_is_one_message() {
     let settings = settings(Extensions::all(), None);
     let begin = "MAIL FROM:<ann@a.example>\r\nRCPT TO:<bob@b.example>\r\n";
