@@ -22,11 +22,11 @@ if [ $# -gt 0 ]; then tier=all; fi
 mapfile -t slow < <(grep --invert-match --extended-regexp '^(#|$)' tests/slow.txt)
 is_slow='none()'
 for test in "${slow[@]}"; do is_slow+=" or test(=$test)"; done
-# The selection, as a filterset of cargo-nextest and as arguments of cargo test.
+# The profile of .config/nextest.toml, and the selection as a filterset of cargo-nextest and as arguments of cargo test.
 case $tier in
-fast) filterset="not ($is_slow)" selection=(--exact "${slow[@]/#/--skip=}") ;;
-slow) filterset=$is_slow selection=(--exact "${slow[@]}") ;;
-all) filterset='all()' selection=("$@") ;;
+fast) profile=default filterset="not ($is_slow)" selection=(--exact "${slow[@]/#/--skip=}") ;;
+slow) profile=slow filterset=$is_slow selection=(--exact "${slow[@]}") ;;
+all) profile=slow filterset='all()' selection=("$@") ;;
 esac
 
 # Some tests put stand-ins for programs, such as systemctl, into their directory. With noexec, the real ones would run.
@@ -77,12 +77,12 @@ fi
 
 if [ -z "$has_nextest" ]; then
     echo "WARNING: without cargo-nextest, tests have no time limit, and their times are not kept. Running cargo test instead." >&2
-    # The number of threads is that of .config/nextest.toml.
-    RUST_TEST_THREADS=8 cargo test --locked --workspace --tests --no-fail-fast -- "${selection[@]}" 9<"$marker"
+    # cargo test cannot give a busy test more room, so it gets the lower number of threads of .config/nextest.toml.
+    RUST_TEST_THREADS=6 cargo test --locked --workspace --tests --no-fail-fast -- "${selection[@]}" 9<"$marker"
     exit
 fi
 
 export TEST_TIMES=$target/test-times.tsv
 printf 'wall_seconds\tuser_seconds\tsystem_seconds\tbinary\ttest\n' >"$TEST_TIMES"
 .tools/bin/cargo-nextest nextest run --locked --workspace --config "target.'cfg(all())'.runner = ['''$PWD/tests/scripts/timed.sh''']" \
-    --filterset "$filterset" -- "$@" 9<"$marker"
+    --profile "$profile" --filterset "$filterset" -- "$@" 9<"$marker"
