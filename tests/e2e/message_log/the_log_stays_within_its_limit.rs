@@ -134,13 +134,19 @@ async fn check(cluster: &mut Cluster) -> anyhow::Result<()> {
     let unlabelled = total(&acme, of_flood(Some("(other)"))).await?.recipients;
     assert!((1..JOBS / 2).contains(&unlabelled), "{unlabelled}");
 
-    // All mail since the coverage's start is there, and none before it.
-    let covered = coverage(&acme).await?;
+    // All mail since the coverage's start is there, and none before it. The writer checks the size every 10 s, and so
+    // can remove mail once more after the last event, in the middle of the search.
+    let (covered, found) = eventually("no mail is removed during a search", PATIENCE, async || {
+        let before = coverage(&acme).await?;
+        let found = search(&acme, SearchRequest::default()).await?;
+        let after = coverage(&acme).await?;
+        Ok((before.details_since == after.details_since).then_some((after, found)))
+    })
+    .await?;
     let since = covered.details_removed_until.context("nothing was removed")?;
     assert_eq!(covered.details_since, Some(since));
     assert!(covered.content_removed_until.is_some() && covered.counts_removed_until.is_none());
     let last_removed = (since.seconds % 86_400).cast_unsigned();
-    let found = search(&acme, SearchRequest::default()).await?;
     let found = found.iter().filter_map(|it| it.campaign.parse::<u64>().ok());
     assert_eq!(Vec::from_iter(found), Vec::from_iter((last_removed + 1..JOBS).rev()));
     let shown = verbs.run(&["log", "--limit", "1"]).await?;
