@@ -150,7 +150,6 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   limits/a_busy_worker_keeps_sending \
   limits/a_campaign_delays_no_other_tenant \
   limits/a_provider_that_hangs_delays_no_other \
-  limits/a_rate_limited_lane_is_not_pulled \
   limits/dead_exchangers_hold_no_provider \
   limits/learned_rates_hold_and_grow \
   limits/limits_hold_when_redis_fails \
@@ -176,6 +175,10 @@ TESTS ?= $(patsubst %.rs,%::,$(notdir $(PROOF_FILES)))
 # TESTS="a_killed_ a_full_" selects tests.
 proof/cluster: tools $(PROOF_FILES) ## Run the cluster tests at full size (needs root and an idle machine)
 	GOGC=400 POSTRIDER_PROOF=1 cargo test --locked --release --package tests --test e2e -- --include-ignored --nocapture --test-threads 1 $(TESTS)
+
+# SEEDS=17..18 selects worlds.
+proof/scheduler: ## Check the scheduler's promises in 2,000 simulated worlds
+	SIMULATION_SEEDS=$(or $(SEEDS),0..2000) cargo test --locked --release --package delivery --test simulation -- --nocapture in_any_world
 
 # SABOTAGE="NoQuotas" selects guarantees.
 proof/sabotage: tools ## Break each guarantee in turn, and check that a test fails

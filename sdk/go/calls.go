@@ -285,7 +285,7 @@ type CancelSelectedRequest struct {
 }
 
 type CancelSelectedResponse struct {
-	// The number of messages that were waiting at the time of the call.
+	// The number of messages that were waiting at the time of the call, or an estimate for a very large backlog.
 	Cancelling uint64 `json:"cancelling,omitzero"`
 }
 
@@ -1778,7 +1778,7 @@ type RetryRequest struct {
 }
 
 type RetryResponse struct {
-	// The number of messages that are now due.
+	// The number of messages that are now due within seconds.
 	Due uint64 `json:"due,omitzero"`
 }
 

@@ -245,7 +245,7 @@ export interface CancelSelectedRequest {
 }
 
 export interface CancelSelectedResponse {
-  /** The number of messages that were waiting at the time of the call. */
+  /** The number of messages that were waiting at the time of the call, or an estimate for a very large backlog. */
   cancelling: number;
 }
 
@@ -1563,7 +1563,7 @@ export interface RetryRequest {
 }
 
 export interface RetryResponse {
-  /** The number of messages that are now due. */
+  /** The number of messages that are now due within seconds. */
   due: number;
 }
 

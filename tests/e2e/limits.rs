@@ -4,8 +4,6 @@ mod a_backlog_leaves_as_soon_as_it_may;
 mod a_busy_worker_keeps_sending;
 mod a_campaign_delays_no_other_tenant;
 mod a_provider_that_hangs_delays_no_other;
-mod a_rate_limited_lane_is_not_pulled;
-mod a_short_backlog_is_not_postponed;
 mod a_slow_provider_delays_no_other;
 mod dead_exchangers_hold_no_provider;
 mod hidden_limits_are_learned;

@@ -1,11 +1,10 @@
 //! The queue: lanes, batches, leases and stored bodies.
 
 mod a_backlog_costs_little;
-mod a_big_provider_has_lanes_of_its_own;
+mod a_big_domain_is_spread_over_the_lanes;
 mod a_delivered_message_leaves_little;
 mod a_duplicated_job_is_sent_once;
-mod a_large_backlog_has_a_calendar;
-mod a_recall_moves_each_job_once;
+mod a_promotion_moves_each_job_once;
 mod a_redelivered_job_is_sent_once;
 mod accepted_means_synced;
 mod an_expired_job_lease_stays_invalid;

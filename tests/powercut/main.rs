@@ -272,8 +272,9 @@ fn mail(number: u32) -> (String, usize) {
     }
 }
 
-/// How many batches of deferred jobs the queue holds, and how many parts of bodies.
+/// How many batches are in a sample of the waiting jobs, and how many parts of bodies the queue holds.
 async fn set_aside(url: &str) -> anyhow::Result<(usize, u64)> {
+    const SAMPLE: usize = 100;
     let (context, names) = streams(url).await?;
     let mut batches = 0;
     let mut bodies = 0;
@@ -282,9 +283,16 @@ async fn set_aside(url: &str) -> anyhow::Result<(usize, u64)> {
         if name == "BODIES" {
             bodies = stream.cached_info().state.messages;
         } else if name.starts_with('D') {
-            let waiting = stream.info_with_subjects("dl.>").await;
-            let subjects = waiting.context("ask for the batches")?.count().await;
-            batches += subjects;
+            let waiting =
+                stream.info_with_subjects("ds.>").await.context("list the waiting jobs")?;
+            let mut waiting = waiting.take(SAMPLE);
+            while let Some(listed) = waiting.next().await {
+                // A message may have been promoted since it was listed.
+                let message = stream.get_last_raw_message_by_subject(&listed?.0).await;
+                batches += usize::from(
+                    message.is_ok_and(|it| it.headers.get("Postrider-Batch").is_some()),
+                );
+            }
         }
     }
     Ok((batches, bodies))

@@ -11,7 +11,7 @@ caught_by=(
   "NoLeaseCheck a_stopped_worker_sends_nothing_late"
   "OpenThrottle limits_hold_when_redis_dies"
   "NoCompletionRecord unsettled_jobs_are_not_sent_twice"
-  "ScheduleWithId a_job_deferred_often_is_delivered"
+  "WaitWithJobId a_job_deferred_often_is_delivered"
   "AnswerBeforeStored smtp_mail_survives_a_killed_queue"
   "UnsignedMail no_mail_of_a_sending_domain_leaves_unsigned::no_mail"
   "SuppressedMail a_suppressed_address_gets_no_mail"

@@ -473,7 +473,7 @@ impl Cluster {
 fn lane_map(raw: &RawNats) -> anyhow::Result<LaneMap> {
     let nats = Nats::try_from(raw.clone()).context("read the section nats")?;
     let settings = nats.settings(Duration::ZERO);
-    Ok(LaneMap::new(settings.hashed_lanes, &settings.own_lanes))
+    Ok(LaneMap::new(settings.lanes, &settings.spread_domains))
 }
 
 impl Drop for Cluster {

@@ -29,7 +29,7 @@ pub use self::clients::streamed::stream_stubbornly;
 pub use self::clients::stubborn::{Answered, keyed, submit_stubbornly};
 pub use self::clients::verbs::{Printed, Verbs};
 pub use self::cluster::tools::{install, install_tool};
-pub use self::cluster::world::{limited, odd_provider, own_lanes, provider, world};
+pub use self::cluster::world::{limited, odd_provider, provider, world};
 pub use self::cluster::{ADMIN_KEY, Cluster, Setup};
 pub use self::fault::disk::{Disk, Order};
 pub use self::fault::redis::{

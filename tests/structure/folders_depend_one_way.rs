@@ -35,22 +35,22 @@ const DELIVERY: Arrows = &[
     ("cache",      ""),
     ("judge",      "cache"),
     ("config",     "judge"),
-    ("job",        "judge"),
+    ("window",     ""),
+    ("job",        "judge window"),
     ("message",    "cache judge"),
     ("limiter",    "config"),
     ("connect",    "cache judge config"),
     ("sources",    "cache judge config connect"),
     ("metrics",    "job sources"),
     ("policy",     "cache config connect sources metrics"),
-    ("site",       "config job sources"),
+    ("site",       "config window job sources"),
     ("settle",     "cache judge job metrics"),
     ("session",    "cache judge job message connect site settle limiter"),
     ("sites",      "judge config job sources metrics connect site session limiter"),
-    ("pull",       "judge config job sources policy settle sites"),
+    ("pull",       "cache judge config window job sources policy settle sites"),
     ("inspect",    "job sources metrics connect site settle sites pull limiter"),
     ("problems",   "sources pull"),
-    ("background", "policy settle"),
-    ("service",    "judge config job message connect sources metrics policy site settle session sites pull inspect problems background limiter"),
+    ("service",    "judge config window job message connect sources metrics policy site settle session sites pull inspect problems limiter"),
 ];
 
 /// Two arrows point to a later row: `checks` and `cluster` add methods to `Queue`.
@@ -63,9 +63,9 @@ const QUEUE: Arrows = &[
     ("checks",   "error settings queue"),
     ("cluster",  "error settings nats queue"),
     ("jobs",     "error lanes settings nats"),
-    ("inspect",  "error lanes nats jobs"),
-    ("stores",   "error lanes settings nats checks jobs inspect"),
-    ("queue",    "error lanes settings nats checks cluster jobs inspect stores"),
+    ("census",   "error lanes nats jobs"),
+    ("stores",   "error lanes settings nats checks jobs"),
+    ("queue",    "error lanes settings nats checks cluster jobs census stores"),
 ];
 
 #[test]

@@ -13,11 +13,14 @@ const GATES: [(&str, &[&str]); 5] = [
     ("hickory-server", &["mailsim"]),
 ];
 
+/// The crates that any other may use. They have no I/O.
+const BASE_CRATES: [&str; 2] = ["model", "fair-queue"];
+
 /// The crates that may use other crates, because several services would otherwise join those in the same way.
 const JOINING_CRATES: [&str; 3] = ["access", "dialects", "records"];
 
 #[test]
-fn crates_depend_on_model_alone() -> anyhow::Result<()> {
+fn crates_depend_on_the_base_crates_alone() -> anyhow::Result<()> {
     let members = members()?;
     let ours = names(&members, |_| true);
     let crates = names(&members, |member| member.kind == Kind::Crate);
@@ -26,8 +29,8 @@ fn crates_depend_on_model_alone() -> anyhow::Result<()> {
         let used: Vec<&String> =
             member.dependencies.iter().filter(|name| ours.contains(name.as_str())).collect();
         assert!(
-            used.iter()
-                .all(|name| *name == "model" || is_joining && crates.contains(name.as_str())),
+            used.iter().all(|name| BASE_CRATES.contains(&name.as_str())
+                || is_joining && crates.contains(name.as_str())),
             "{} depends on {used:?}",
             member.name
         );

@@ -32,6 +32,16 @@ pub fn encode_order(order: &Order) -> Vec<u8> {
     wire.encode_to_vec()
 }
 
+/// The note of a review that retries the deferred mail of `selection`. It is never empty.
+pub fn encode_retry(selection: &Selection) -> Bytes {
+    v1::RetryRequest { selection: Some(selection_to_wire(selection)) }.encode_to_vec().into()
+}
+
+/// The selection of a retry. `None` if the review has another `note`.
+pub fn decode_retry(note: Bytes) -> Option<Selection> {
+    selection(v1::RetryRequest::decode(note).ok()?.selection?).ok()
+}
+
 /// Decodes an order, or says why this build cannot read it.
 pub fn read_order(_: &str, bytes: &Bytes) -> Result<Order, String> {
     decode(bytes.clone()).map_err(|error| error.to_string())

@@ -2,7 +2,6 @@
 
 pub(crate) mod id;
 pub(crate) mod packing;
-pub(crate) mod turns;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +16,7 @@ use crate::{
 };
 
 /// The class of a message. The two classes never share a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Class {
     /// Urgent mail: receipts, alerts, password resets.
     Transactional,

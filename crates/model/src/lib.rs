@@ -57,7 +57,6 @@ pub use event::verdict::{BounceClass, Permanence, Verdict};
 pub use event::{Event, EventKind, Hop, MessageSummary, is_connect_timeout};
 pub use job::id::{IdError, JobId, MessageId, WebhookId};
 pub use job::packing::{Packing, UnpackError};
-pub use job::turns::ClassTurns;
 pub use job::{Body, Class, Dsn, Job, Labels, Postponement, SharedBody};
 pub use problem::{Problem, Severity};
 pub use provider::{Path, Provider, Source};

@@ -12,8 +12,8 @@ pub enum Sabotage {
     OpenThrottle,
     /// No completion record says that a job has ended.
     NoCompletionRecord,
-    /// Schedules carry a message id.
-    ScheduleWithId,
+    /// A waiting job has the same message id in each wait.
+    WaitWithJobId,
     /// Mail of a sending domain leaves without its signatures.
     UnsignedMail,
     /// Workers do not look at the suppression list.
@@ -47,7 +47,7 @@ mod chosen {
             Self::NoLeaseCheck,
             Self::OpenThrottle,
             Self::NoCompletionRecord,
-            Self::ScheduleWithId,
+            Self::WaitWithJobId,
             Self::UnsignedMail,
             Self::SuppressedMail,
             Self::ForgedReturnPath,

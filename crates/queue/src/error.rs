@@ -24,9 +24,6 @@ pub enum QueueError {
     /// No acknowledgement came in time; the message may be stored or not.
     #[error("no acknowledgement in time")]
     Unacknowledged(#[source] PublishError),
-    /// A schedule was answered as a duplicate: nothing was stored.
-    #[error("schedule was answered as a duplicate and not stored")]
-    ScheduleNotStored,
     /// The outcome of a write is unknown. For example, a job may or may not be stored in a batch.
     #[error("not known whether it was stored")]
     NotKnown,
@@ -49,7 +46,6 @@ impl QueueError {
             Self::Full(_)
             | Self::StorageFull(_)
             | Self::TooLarge(_)
-            | Self::ScheduleNotStored
             | Self::Superseded
             | Self::Refused(_) => false,
         }
@@ -230,7 +226,7 @@ pub enum SetupError {
     },
     /// A stream that this configuration does not know still holds mail.
     #[error(
-        "stream {stream} holds {messages} messages, and nats.lanes and nats.own_lanes no longer include it: use the \
+        "stream {stream} holds {messages} messages, and nats.lanes no longer includes it: use the \
          former lanes until these messages are sent"
     )]
     OrphanedLane {

@@ -1,6 +1,7 @@
-//! Jobs in the queue: [`publish`] stores them, and [`pull`] hands them to a worker.
+//! Jobs in the queue. A job is ready or waiting: [`publish`] makes it ready, [`waiting`] keeps it until its turn, and
+//! [`pull`] hands ready jobs to a worker.
 
-pub(crate) mod calendar;
+pub(crate) mod batch;
 pub(crate) mod publish;
 pub(crate) mod pull;
-pub(crate) mod recall;
+pub(crate) mod waiting;

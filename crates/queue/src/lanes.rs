@@ -1,7 +1,5 @@
-//! Lanes: their names, which lane a job waits in, and which worker pulls it.
+//! Lanes: their names, which lane a job belongs to, and which worker pulls it.
 
 pub(crate) mod lane;
 pub(crate) mod map;
-pub(crate) mod own;
 mod owners;
-pub(crate) mod waitlist;

@@ -6,10 +6,9 @@
 //! [`Queue`] connects, with [`Settings`], and hands out everything else:
 //!
 //! - `lanes`: which lane a job waits in, and which worker pulls it.
-//! - `jobs`: publishes jobs ([`Publisher`]), pulls them ([`Puller`]), and makes waiting ones due ([`Waitlists`],
-//!   [`Calendar`]).
+//! - `jobs`: stores jobs ([`Publisher`]), makes waiting ones ready ([`Waitlists`]), and pulls them ([`Puller`]).
 //! - `stores`: the streams and buckets for events, bodies, records, suppressions, reports and webhooks.
-//! - `inspect`: counts and finds waiting mail without pulling it.
+//! - `census`: counts the mail in the queue without pulling it.
 //! - `cluster`: lets the processes of an installation find and query each other.
 //! - `checks`: verifies that the servers store mail safely and have room for it.
 //! - `nats`: building blocks that know nothing about mail.
@@ -17,14 +16,14 @@
 //! Invariants:
 //!
 //! - A publish succeeds only after JetStream has acknowledged it.
-//! - A schedule never has a `Nats-Msg-Id` (ADR 4).
+//! - A waiting job is never stored with its own id as `Nats-Msg-Id` (ADR 4).
 //! - No purge matches a message that a consumer delivers: nats-server would then skip others (ADR 49).
 //! - The lease of a pulled job is renewed until the job is settled or returned.
 
+mod census;
 mod checks;
 mod cluster;
 mod error;
-mod inspect;
 mod jobs;
 mod lanes;
 mod nats;
@@ -32,6 +31,7 @@ mod queue;
 mod settings;
 mod stores;
 
+pub use census::{Census, Place, Scope};
 pub use checks::durability::ClusterStatus;
 pub use checks::replicas::ReplicaStatus;
 pub use cluster::heartbeats::Running;
@@ -40,23 +40,18 @@ pub use cluster::peers::Peers;
 pub use cluster::questions::Answers;
 pub use cluster::requests::{Request, Topic};
 pub use error::{QueueError, SetupError};
-pub use inspect::backlogs::{Backlog, Backlogs};
-pub use inspect::census::{Census, Place, Scope};
-pub use inspect::selected::IsSelected;
-pub use jobs::calendar::Calendar;
-pub use jobs::publish::Publisher;
-pub use jobs::publish::overdue::Extent;
-pub use jobs::publish::scheduled_batch::{Batching, ScheduledBatch};
-pub use jobs::publish::schedules::Due;
-pub use jobs::publish::waiting::PendingSchedule;
+pub use jobs::batch::Batching;
+pub use jobs::publish::{JobRef, Publisher};
 pub use jobs::pull::job_lease::JobLease;
 pub use jobs::pull::job_leases::{JobLeases, LeaseHandle};
-pub use jobs::pull::{Pulled, PulledMessage, Puller};
-pub use jobs::recall::{Recall, Recalled, WaitlistReader, Waitlists};
+pub use jobs::pull::{Pulled, Puller};
+pub use jobs::waiting::find::WaitingJob;
+pub use jobs::waiting::promote::{Demand, Promoted, WaitlistReader};
+pub use jobs::waiting::review::Review;
+pub use jobs::waiting::waitlist::{Cause, Tag, Waitlist};
+pub use jobs::waiting::waitlists::Waitlists;
 pub use lanes::lane::{Lane, Stage};
 pub use lanes::map::LaneMap;
-pub use lanes::own::{LaneName, LaneNameError, OwnLanes};
-pub use lanes::waitlist::{Tag, Waitlist};
 pub use nats::dial::{AddressError, check_monitor, check_servers};
 pub use queue::Queue;
 pub use settings::{Settings, SyncPolicy};

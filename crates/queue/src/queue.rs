@@ -18,10 +18,10 @@ use crate::stores::bodies::Shares;
 use crate::stores::dmarc::DmarcStore;
 use crate::stores::streams::EVENTS;
 use crate::{
-    Backlogs, Bucket, BucketName, Cancellations, Canceller, Census, ClusterStatus, Encode,
-    EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, OptOuts, Outboxes,
-    Peers, Publisher, Puller, QueueError, Reports, Retention, Running, Settings, SetupError,
-    SharedBodies, Stage, SuppressionStore, SuppressionUpdate, Usage,
+    Bucket, BucketName, Cancellations, Canceller, Census, ClusterStatus, Encode, EventReader,
+    EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, OptOuts, Outboxes, Peers,
+    Publisher, Puller, QueueError, Reports, Retention, Running, Settings, SetupError, SharedBodies,
+    Stage, SuppressionStore, SuppressionUpdate, Usage,
 };
 
 /// How long a stream may be unavailable, for example during a leader election.
@@ -56,7 +56,7 @@ impl Queue {
         });
         let client = dial(options, &settings).await?;
         let jetstream = jetstream_over(client.clone());
-        let lanes = LaneMap::new(settings.hashed_lanes, &settings.own_lanes);
+        let lanes = LaneMap::new(settings.lanes, &settings.spread_domains);
         Ok(Self {
             client,
             publisher: Publisher::new(jetstream.clone(), lanes.clone()),
@@ -144,15 +144,15 @@ impl Queue {
         crate::stores::streams::missing(&self.jetstream, &self.lanes, &self.settings).await
     }
 
-    /// Whether the queue was set up with only one hashed lane. `None` if it is not set up yet.
+    /// Whether the queue was set up with only one lane. `None` if it is not set up yet.
     pub async fn has_one_lane(&self) -> Result<Option<bool>, SetupError> {
         crate::stores::streams::has_one_lane(&self.jetstream).await
     }
 
-    /// Replaces the number of hashed lanes in the settings. Call it before [`set_up`](Self::set_up).
-    pub fn set_hashed_lanes(&mut self, count: u32) {
-        self.settings.hashed_lanes = count;
-        self.lanes = LaneMap::new(count, &self.settings.own_lanes);
+    /// Replaces the number of lanes in the settings. Call it before [`set_up`](Self::set_up).
+    pub fn set_lanes(&mut self, count: u32) {
+        self.settings.lanes = count;
+        self.lanes = LaneMap::new(count, &self.settings.spread_domains);
         self.publisher = Publisher::new(self.jetstream.clone(), self.lanes.clone());
     }
 
@@ -174,11 +174,6 @@ impl Queue {
     /// The lanes of this installation.
     pub fn lanes(&self) -> &LaneMap {
         &self.lanes
-    }
-
-    /// The backlog of each lane, and the task that polls it.
-    pub fn backlogs(&self) -> (Backlogs, impl Future<Output = ()> + Send + use<>) {
-        Backlogs::follow(self.publisher())
     }
 
     /// An empty census of the waiting jobs. `summarise` turns the encoded jobs of one message into groups.
@@ -220,7 +215,7 @@ impl Queue {
     /// Pulls jobs of one class and stage from a lane.
     pub fn puller(
         &self,
-        lane: &Lane,
+        lane: Lane,
         class: model::Class,
         stage: Stage,
         leases: &JobLeases,

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use model::ByteSize;
-
-use crate::OwnLanes;
+use model::{ByteSize, Domain};
 
 /// Whether accepted mail must be on disk before it is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,9 +30,9 @@ pub struct Settings {
     /// Replicas of every stream: 1 on a single server, 3 or 5 in a cluster.
     pub replicas: usize,
     /// The number of lanes that domains are hashed to.
-    pub hashed_lanes: u32,
-    /// Providers whose domains are not hashed, because they have lanes of their own.
-    pub own_lanes: Vec<OwnLanes>,
+    pub lanes: u32,
+    /// The domains whose jobs are spread over all lanes.
+    pub spread_domains: Vec<Domain>,
     /// The storage limit for events.
     pub event_bytes: ByteSize,
     /// How long events are kept.

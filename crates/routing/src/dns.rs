@@ -18,7 +18,6 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::host::normalise;
@@ -126,7 +125,7 @@ struct Server {
 impl Dns {
     pub(crate) fn new(settings: &Settings) -> Result<Self, NetError> {
         let servers = servers(settings);
-        let permits = Semaphore::new((settings.sockets / servers.len()).max(1));
+        let permits = settings.sockets / servers.len();
         let resolver = |server, edns0| {
             let config = ResolverConfig::from_parts(None, vec![], vec![server]);
             let mut options = resolver_options(settings.timeout);

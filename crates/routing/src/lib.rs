@@ -45,7 +45,7 @@ pub use error::RouteError;
 pub use mta_sts::fuzz_sts_policy;
 pub use mta_sts::{InvalidStsPolicy, StsMode, StsPolicy, StsRecord, registered_domain};
 pub use provider::{ProviderError, ProviderRule, Providers};
-pub use query_limit::giving_way;
+pub use query_limit::on_behalf_of;
 pub use records::{Answer, Records};
 pub use route::{Exchanger, Route, Site};
 pub use routing::{Routing, StartError};

@@ -3,58 +3,56 @@
 //! A campaign to thousands of domains starts thousands of queries at once. A server's buffer holds a few hundred. The
 //! others would be lost and repeated, until mail is deferred because there is no answer.
 //!
-//! The queries of such a campaign wait in a line of their own, so that those of urgent mail do not wait behind them.
+//! Queries wait in the order of fair queuing, so one tenant's silent domains delay nobody else's lookups.
 
 use std::pin::pin;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use fair_queue::{FairSemaphore, Flow};
+use model::Class;
 use tokio::time::timeout;
 
-/// The maximum number of recent, unanswered queries. Linux buffers about 270 small packets per
+/// The maximum number of recent, unanswered queries. One flow can have 128. Linux buffers about 270 small packets per
 /// socket (`net.core.rmem_default`).
-const MAX_RECENT_QUERIES: usize = 128;
-/// How long an unanswered query holds its slot, so that unresponsive domains do not delay others.
-const SLOT_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_RECENT_QUERIES: u64 = 192;
+/// How long an unanswered query counts as recent, so that unresponsive domains do not delay others.
+const RECENT_FOR: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
-    static GIVES_WAY: ();
+    static FLOW: Flow;
 }
 
-/// Runs `lookups` so that their queries give way to all others. Answers from the cache come at once, as always.
-pub fn giving_way<F: Future>(lookups: F) -> impl Future<Output = F::Output> {
-    GIVES_WAY.scope((), lookups)
+/// Runs `lookups` so that their queries take turns as `flow`. Answers from the cache come at once, as always.
+pub fn on_behalf_of<F: Future>(flow: Flow, lookups: F) -> impl Future<Output = F::Output> {
+    FLOW.scope(flow, lookups)
 }
 
-/// The slots for queries.
+/// The permits for queries.
 pub(crate) struct QueryLimit {
     /// One permit per query, which holds a socket for every server.
-    sockets: Semaphore,
-    recent: Semaphore,
-    /// Queries that give way need one of these first. So few of them are in line for the other slots.
-    giving_way: Semaphore,
+    sockets: FairSemaphore,
+    recent: FairSemaphore,
 }
 
 impl QueryLimit {
     /// A limit with one of `sockets` for each unanswered query.
-    pub(crate) fn new(sockets: Semaphore) -> Self {
-        let slots = || Semaphore::new(MAX_RECENT_QUERIES);
-        Self { sockets, recent: slots(), giving_way: slots() }
+    pub(crate) fn new(sockets: usize) -> Self {
+        Self {
+            sockets: FairSemaphore::new(sockets as u64),
+            recent: FairSemaphore::new(MAX_RECENT_QUERIES),
+        }
     }
 
-    /// Runs a query as soon as a slot is free.
+    /// Runs a query when it is its turn.
     pub(crate) async fn run<T>(&self, answer: impl Future<Output = T>) -> T {
-        let first = match GIVES_WAY.try_get() {
-            Ok(()) => Some(self.giving_way.acquire().await),
-            Err(_) => None,
-        };
-        let _socket = self.sockets.acquire().await;
+        let flow = FLOW.try_get().unwrap_or_else(|_| Flow::of_class(Class::Transactional));
+        let _socket = self.sockets.acquire(flow.clone(), 1).await;
         let mut answer = pin!(answer);
-        let slot = self.recent.acquire().await;
-        if let Ok(answer) = timeout(SLOT_TIMEOUT, &mut answer).await {
+        let recent = self.recent.acquire(flow, 1).await;
+        if let Ok(answer) = timeout(RECENT_FOR, &mut answer).await {
             return answer;
         }
-        drop((first, slot));
+        drop(recent);
         answer.await
     }
 }
@@ -62,27 +60,34 @@ impl QueryLimit {
 #[cfg(test)]
 mod tests {
     use futures_util::future::join_all;
-    use tokio::sync::Mutex;
+    use tokio::sync::{Mutex, Semaphore};
     use tokio::time::{Instant, sleep};
 
     use super::*;
 
     fn limit() -> QueryLimit {
-        QueryLimit::new(Semaphore::new(1000))
+        QueryLimit::new(1000)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_query_overtakes_those_that_give_way() {
+    async fn one_tenants_silent_domains_delay_no_other_flow() {
         let limit = limit();
-        let round_trip = Duration::from_millis(100);
-        let campaign = join_all((0..5000).map(|_| giving_way(limit.run(sleep(round_trip)))));
-        let urgent = async {
-            sleep(round_trip / 2).await;
-            let begun = Instant::now();
-            limit.run(async { begun.elapsed() }).await
+        let flow = |tenant: &str, is_proven| Flow {
+            class: Class::Bulk,
+            tenant: tenant.parse().ok(),
+            is_proven,
         };
-        let (_, waited) = tokio::join!(campaign, urgent);
-        assert!(waited <= round_trip, "{waited:?}");
+        let silent = (0..5000).map(|_| limit.run(sleep(Duration::from_secs(10))));
+        let silent = on_behalf_of(flow("rival", false), join_all(silent));
+        let others = async {
+            sleep(Duration::from_millis(7500)).await;
+            let begun = Instant::now();
+            for flow in [flow("acme", false), flow("rival", true)] {
+                on_behalf_of(flow, limit.run(async {})).await;
+            }
+            begun.elapsed()
+        };
+        assert_eq!(tokio::join!(silent, others).1, Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
@@ -104,10 +109,9 @@ mod tests {
     async fn silent_servers_hold_up_other_questions_for_a_second() {
         let limit = limit();
         let begun = Instant::now();
-        let silent =
-            join_all((0..MAX_RECENT_QUERIES).map(|_| limit.run(sleep(Duration::from_secs(10)))));
+        let silent = join_all((0..128).map(|_| limit.run(sleep(Duration::from_secs(10)))));
         let other = limit.run(async { begun.elapsed() });
         let (_, waited) = tokio::join!(silent, other);
-        assert!(waited <= SLOT_TIMEOUT * 2, "{waited:?}");
+        assert!(waited <= RECENT_FOR * 2, "{waited:?}");
     }
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use model::{Class, ClassTurns};
+use fair_queue::Turns;
+use model::Class;
 use redis::{Script, ScriptInvocation};
 
 use crate::lease::LeaseTerms;
@@ -179,7 +180,7 @@ impl Scripts {
         let class = request.tokens.map(|tokens| tokens.class);
         let known_users = request.known_users.map(|users| users.to_string());
         call.arg(class.map_or("", Class::as_str))
-            .arg(ClassTurns::TRANSACTIONAL)
+            .arg(Turns::PRIORITY)
             .arg(known_users.unwrap_or_default())
             .arg(slot.waiter);
         call

@@ -1,6 +1,6 @@
 //! The slots of one path in this worker: which waiter has each slot, and which waiters have none.
 //!
-//! Has no I/O. Asks the waiters only for the class and the tenant of their mail.
+//! Has no I/O. Asks the waiters only for the flow of their mail.
 //!
 //! When a slot becomes free, it goes to a waiter without a slot, without a request to Redis. If another waiter has to
 //! give up a slot for it, this is decided when that waiter asks whether it may keep its slot.
@@ -11,13 +11,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Class, ClassTurns};
+use fair_queue::Turns;
+use model::Class;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::aside::Aside;
 use crate::Address;
-use crate::waiter::{TenantTurns, Waiter};
+use crate::waiter::Waiter;
 
 /// A slot's number within this process. Older slots have lower numbers.
 pub(crate) type SlotId = u64;
@@ -35,9 +36,8 @@ pub(crate) struct SlotTable {
     pub(crate) aside: Aside,
     slot_waiters: BTreeMap<SlotWaiterId, SlotWaiter>,
     next_slot_waiter: SlotWaiterId,
-    /// Decides which class gets the next free slot.
-    turns: ClassTurns,
-    tenants: TenantTurns,
+    /// Decides which flow gets the next free slot.
+    turns: Turns,
     preemption: Preemption,
     /// The recent maximum number of slots, and when it was reached.
     peak: (usize, Instant),
@@ -85,8 +85,7 @@ impl SlotTable {
             aside: Aside::default(),
             slot_waiters: BTreeMap::new(),
             next_slot_waiter: 0,
-            turns: ClassTurns::default(),
-            tenants: TenantTurns::default(),
+            turns: Turns::default(),
             preemption: Preemption::None,
             peak: (0, Instant::now()),
         }
@@ -263,7 +262,7 @@ impl SlotTable {
         Some((self.next_slot_waiter, wakeup))
     }
 
-    /// Hands the free slot `id` to the next waiter: transactional before bulk, eight to one, then tenants in turn,
+    /// Hands the free slot `id` to the next waiter: in the order of fair queuing,
     /// then to the exchanger with the fewest slots, and then by arrival. No exchanger gets more than `limit` connections.
     /// Returns false if there is no such waiter, or if another worker gets the slot.
     pub(crate) fn hand_over(&mut self, id: SlotId, limit: u32) -> bool {
@@ -287,21 +286,12 @@ impl SlotTable {
             }
         };
         let waiters = self.slot_waiters.values_mut();
-        let candidates: Vec<_> = waiters
-            .filter(|one| one.assigned.is_none() && has_room(&one.address))
-            .map(|one| (one.waiter.class(), one))
-            .collect();
-        let is_waiting = |class| candidates.iter().any(|(of, _)| *of == class);
-        let Some(class) = self.turns.next(is_waiting) else {
+        let candidates = waiters.filter(|one| one.assigned.is_none() && has_room(&one.address));
+        let candidates = candidates.map(|one| (one.waiter.flow(), one));
+        let next = candidates.min_by_key(|(flow, one)| (self.turns.rank(flow), held(&one.address)));
+        let Some((flow, slot_waiter)) = next else {
             return false;
         };
-        let of_class = candidates.into_iter().filter(|(of, _)| *of == class);
-        let place =
-            |one: &SlotWaiter| (self.tenants.place(class, &*one.waiter), held(&one.address));
-        let Some((_, slot_waiter)) = of_class.min_by_key(|(_, one)| place(one)) else {
-            return false;
-        };
-        self.tenants.record(class, &*slot_waiter.waiter);
         entry.address = slot_waiter.address.clone();
         entry.waiter = Arc::clone(&slot_waiter.waiter);
         entry.since = Instant::now();
@@ -309,7 +299,7 @@ impl SlotTable {
         slot_waiter.assigned = Some(id);
         slot_waiter.yielding_slot = None;
         slot_waiter.wakeup.notify_one();
-        self.turns.record(class);
+        self.turns.record(&flow, 1);
         self.stop_yielding(id);
         true
     }

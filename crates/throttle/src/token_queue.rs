@@ -1,8 +1,8 @@
 //! The waiters for tokens of one path in this worker, and their order.
 //!
 //! One waiter has the turn: only this waiter asks for tokens, and sleeps until there can be one. Before each request,
-//! the turn goes to the first waiter in the order: transactional before bulk, eight to one, then tenants in turn,
-//! and then by arrival. So a new waiter can get the next token.
+//! the turn goes to the first waiter in the order of fair queuing, and then of arrival.
+//! So a new waiter can get the next token.
 //!
 //! Invariant: if there are waiters, one of them has the turn or was called to take it. A waiter that stops for any
 //! reason passes the turn on. Only the waiter with the turn is woken.
@@ -10,11 +10,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{Class, ClassTurns};
+use fair_queue::{Flow, Turns};
+use model::Class;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use crate::waiter::{TenantTurns, Waiter};
+use crate::waiter::Waiter;
 
 /// A ticket's number. Older tickets have lower numbers.
 type TicketId = u64;
@@ -28,8 +29,7 @@ struct Order {
     /// The ticket that has the turn.
     turn: Option<TicketId>,
     next: TicketId,
-    turns: ClassTurns,
-    tenants: TenantTurns,
+    turns: Turns,
 }
 
 #[derive(Debug)]
@@ -69,11 +69,11 @@ impl TokenQueue {
         order.waiting.is_empty() || order.next_class(Some(class)) == Some(class)
     }
 
-    /// Counts a token for `class`. Tokens count only while there are waiters.
-    pub(crate) fn served(&self, class: Class) {
+    /// Counts a token for `flow`. Tokens count only while there are waiters.
+    pub(crate) fn served(&self, flow: impl FnOnce() -> Flow) {
         let mut order = self.order();
         if !order.waiting.is_empty() {
-            order.turns.record(class);
+            order.turns.record(&flow(), 1);
         }
     }
 
@@ -89,17 +89,12 @@ impl Order {
             let mut waiters = self.waiting.values().map(|waiting| &waiting.waiter);
             besides == Some(class) || waiters.any(|waiter| waiter.class() == class)
         };
-        self.turns.next(waits)
+        self.turns.next_class(waits)
     }
 
     /// Gives the turn to the first waiter in the order, and wakes it if the turn has changed.
     fn pass_on(&mut self) {
-        // A waiter's class may have changed since the call of `next_class`.
-        let first = self.next_class(None).and_then(|class| {
-            let of_class = self.waiting.iter().filter(|(_, one)| one.waiter.class() == class);
-            of_class.min_by_key(|(_, one)| self.tenants.place(class, &*one.waiter))
-        });
-        let first = first.or_else(|| self.waiting.first_key_value());
+        let first = self.waiting.iter().min_by_key(|(_, one)| self.turns.rank(&one.waiter.flow()));
         let Some((id, waiting)) = first else {
             self.turn = None;
             return;
@@ -133,8 +128,8 @@ impl Ticket<'_> {
     }
 
     /// Counts the token that this waiter took.
-    pub(crate) fn served(&self, class: Class) {
-        self.queue.served(class);
+    pub(crate) fn served(&self, flow: Flow) {
+        self.queue.served(|| flow);
     }
 
     fn has_turn(&self) -> bool {
@@ -150,11 +145,8 @@ impl Ticket<'_> {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         let mut order = self.queue.order();
-        let left = order.waiting.remove(&self.id);
+        order.waiting.remove(&self.id);
         if order.turn == Some(self.id) {
-            if let Some(Entry { waiter, .. }) = left {
-                order.tenants.record(waiter.class(), &*waiter);
-            }
             order.turn = None;
             order.pass_on();
         }
@@ -183,7 +175,9 @@ mod tests {
             let turn = queue.order().turn;
             let index = tickets.iter().position(|(.., ticket)| Some(ticket.id) == turn);
             let (name, class, ticket) = tickets.remove(index.unwrap());
-            ticket.served(class);
+            let flow = queue.order().waiting[&ticket.id].waiter.flow();
+            assert_eq!(flow.class, class);
+            ticket.served(flow);
             served.push(name);
         }
         served
@@ -274,13 +268,13 @@ mod tests {
         assert!(queue.lets_pass(Class::Bulk));
         let bulk = queue.join(&waiter(Class::Bulk));
         assert!(queue.lets_pass(Class::Bulk) && queue.lets_pass(Class::Transactional));
-        for _ in 0..ClassTurns::TRANSACTIONAL {
-            queue.served(Class::Transactional);
+        for _ in 0..Turns::PRIORITY {
+            queue.served(|| Flow::of_class(Class::Transactional));
         }
         assert!(!queue.lets_pass(Class::Transactional), "bulk is due");
         drop(bulk);
         let _urgent = queue.join(&waiter(Class::Transactional));
-        queue.served(Class::Bulk);
+        queue.served(|| Flow::of_class(Class::Bulk));
         assert!(!queue.lets_pass(Class::Bulk));
     }
 }

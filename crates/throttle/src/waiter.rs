@@ -1,6 +1,7 @@
 //! The interface of everything that shares a path within one worker.
 
-use model::{Class, Tenant};
+use fair_queue::Flow;
+use model::Class;
 
 /// Something that opens connections and takes tokens on a path; in a worker, this is a site. Its pointer identifies
 /// it.
@@ -11,9 +12,10 @@ pub trait Waiter: Send + Sync {
     /// The class of the next message. `None` if there is nothing to send.
     fn next_class(&self) -> Option<Class>;
 
-    /// The tenant of all waiting mail of `class`. `None` if there are several: such waiters take turns as one more tenant.
-    fn sole_tenant(&self, _class: Class) -> Option<Tenant> {
-        None
+    /// The flow as which it takes turns with other waiters. So a tenant with a thousand sites gets no more of a path
+    /// than a tenant with one (ADR 65). An idle waiter counts as bulk.
+    fn flow(&self) -> Flow {
+        Flow::of_class(self.next_class().unwrap_or(Class::Bulk))
     }
 
     /// Only transactional mail fits under a cap. If there is some, it must be next.
@@ -27,36 +29,6 @@ impl dyn Waiter {
     }
 }
 
-/// Lets the tenants take turns within each class, in the order of their names. So a tenant with a thousand sites gets
-/// no more of a path than a tenant with one (ADR 65).
-#[derive(Debug, Default)]
-pub(crate) struct TenantTurns {
-    /// The tenants that were served last.
-    transactional: Option<Tenant>,
-    bulk: Option<Tenant>,
-}
-
-impl TenantTurns {
-    /// The place of `waiter` among those of `class`. The lowest is next.
-    pub(crate) fn place(&self, class: Class, waiter: &dyn Waiter) -> (bool, Option<Tenant>) {
-        let last = match class {
-            Class::Transactional => &self.transactional,
-            Class::Bulk => &self.bulk,
-        };
-        let tenant = waiter.sole_tenant(class);
-        (tenant <= *last, tenant)
-    }
-
-    /// Notes that `waiter` has had its turn.
-    pub(crate) fn record(&mut self, class: Class, waiter: &dyn Waiter) {
-        let last = match class {
-            Class::Transactional => &mut self.transactional,
-            Class::Bulk => &mut self.bulk,
-        };
-        *last = waiter.sole_tenant(class);
-    }
-}
-
 impl std::fmt::Debug for dyn Waiter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Waiter").finish_non_exhaustive()
@@ -66,6 +38,8 @@ impl std::fmt::Debug for dyn Waiter {
 #[cfg(test)]
 pub(crate) mod tests {
     use std::sync::{Arc, Mutex};
+
+    use model::Tenant;
 
     use super::*;
 
@@ -78,8 +52,8 @@ pub(crate) mod tests {
                 Some(Class::Transactional)
             }
 
-            fn sole_tenant(&self, _: Class) -> Option<Tenant> {
-                self.0.clone()
+            fn flow(&self) -> Flow {
+                Flow { tenant: self.0.clone(), ..Flow::of_class(Class::Transactional) }
             }
         }
 

@@ -24,7 +24,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const ASKING_WAITERS: usize = 16;
 
 impl Throttle {
-    /// Waits for one token of a path or a sending domain for `waiter`, in the order of classes and then of arrival.
+    /// Waits for one token of a path or a sending domain for `waiter`, in the order of fair queuing.
     /// Also waits for the end of a pause, and for room under the caps.
     pub async fn token(&self, scope: impl Into<Scope>, limits: &Limits, waiter: &Arc<dyn Waiter>) {
         let gate = self.inner.gate(scope.into(), limits);
@@ -39,9 +39,9 @@ impl Throttle {
         let mut mode = self.watch_mode();
         loop {
             ticket.turn().await;
-            let class = waiter.class();
+            let flow = waiter.flow();
             let time = match self.inner.admit_message(gate, waiter).await {
-                Ok(()) => return ticket.served(class),
+                Ok(()) => return ticket.served(flow),
                 Err(wait) if wait.reason == Reason::RateLimited => wait.retry_after,
                 Err(wait) => wait.retry_after.min(RECHECK_INTERVAL),
             };
@@ -147,7 +147,7 @@ impl Throttle {
 /// Counts the token that came with a slot.
 fn count_grant(gate: &Gate, decided: &Result<SlotGuard, Wait>, waiter: &Arc<dyn Waiter>) {
     if decided.is_ok() {
-        gate.token_queue.served(waiter.class());
+        gate.token_queue.served(|| waiter.flow());
     }
 }
 

@@ -31,6 +31,7 @@ use api::v1::{
 use model::{Action, Order, Tenant, Timestamp};
 use queue::QueueError;
 use records::Problems;
+use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::jobs::Jobs;
@@ -42,6 +43,9 @@ use self::snapshots::NO_MAIL;
 pub(crate) use self::snapshots::Snapshots;
 use self::top::TopQuery;
 use crate::problems::{head, seen_by};
+
+/// How long a suspension waits for the count that its warning needs, and a cancellation before it is stored.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum and the default number of rows in a response.
 const MAX_ROWS: u32 = 1000;
@@ -130,26 +134,16 @@ impl Operations for OperationsService {
             reason: requested.reason,
             hold: None,
         };
-        // The snapshot is optional: the order is carried out without it.
-        let found = self.snapshots.current().await.ok();
-        let providers = || {
-            let known = found.as_ref().map(|found| found.providers());
-            known.unwrap_or_default()
-        };
-        self.orders.suspend(&order, providers()).await?;
+        self.orders.put(&order).await?;
         tracing::info!(by = order.by, reason = order.reason, until = %order.until, selection = ?order.selection, "mail suspended");
-        let selection = &order.selection;
-        let doubt = found.as_ref().and_then(|found| found.doubt(selection));
-        let warning = match doubt {
-            Some(doubt) => doubt,
-            None => {
-                if self.orders.selects_nothing(selection, providers()).await {
-                    NO_MAIL.to_owned()
-                } else {
-                    String::new()
-                }
-            }
-        };
+        // The snapshot is optional: the order is carried out without it.
+        let found = timeout(COUNT_TIMEOUT, self.snapshots.next()).await.ok().and_then(Result::ok);
+        let warning = found.and_then(|found| {
+            let selects_nothing =
+                || !found.count.is_estimated && found.selected(&order.selection).next().is_none();
+            found.doubt(&order.selection).or_else(|| selects_nothing().then(|| NO_MAIL.to_owned()))
+        });
+        let warning = warning.unwrap_or_default();
         Ok(Response::new(Suspension { warning, ..suspension(&order) }))
     }
 
@@ -168,12 +162,12 @@ impl Operations for OperationsService {
     ) -> Result<Response<RetryResponse>, Status> {
         let caller = Caller::of(&request);
         let selection = selection(&caller, request.into_inner().selection.unwrap_or_default())?;
-        let found = self.snapshots.current().await;
-        let found = found.map_err(|error| not_counted(&error))?;
+        let found = self.snapshots.for_answer().await;
         if let Caller::Tenant(tenant) = &caller {
             self.claim_retry(tenant).await?;
         }
-        let due = self.make_due(&selection, &found.providers()).await?;
+        self.request_retry(&selection).await?;
+        let due = found.map_or(0, |found| found.deferred(&selection, &self.orders.suspensions()));
         tracing::info!(?selection, due, "deferred mail made due");
         Ok(Response::new(RetryResponse { due }))
     }
@@ -217,7 +211,16 @@ impl Operations for OperationsService {
             reason: request.reason,
             hold: None,
         };
-        let cancelling = self.orders.cancel(&order).await?;
+        // A count after the order misses the mail that has ended by then. But the wrong mail must not go on leaving.
+        let mut counting = std::pin::pin!(self.snapshots.for_answer());
+        let early = timeout(COUNT_TIMEOUT, &mut counting).await;
+        self.orders.put_and_wake(&order).await?;
+        let found = match early {
+            Ok(found) => found,
+            Err(_) => counting.await,
+        };
+        let selected = found.iter().flat_map(|found| found.selected(&order.selection));
+        let cancelling = selected.map(|(waiting, _)| waiting.jobs).sum();
         tracing::info!(by = order.by, selection = ?order.selection, cancelling, "mail cancelled");
         Ok(Response::new(CancelSelectedResponse { cancelling }))
     }

@@ -7,6 +7,6 @@ mod receipt;
 mod sessions;
 
 pub(crate) use self::entries::AuditService;
-pub(crate) use self::erase::{ErasureService, SharedScans, follow_erasures};
+pub(crate) use self::erase::{ErasureService, follow_erasures};
 pub(crate) use self::identity::IdentityService;
 pub(crate) use self::sessions::Logouts;

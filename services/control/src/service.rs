@@ -193,7 +193,6 @@ async fn operations(
         publisher: deps.queue.publisher(),
         clock: Arc::clone(&deps.clock),
         longest_stay: deps.longest_stay,
-        tasks: tasks.clone(),
     };
     let problems = deps.records.problems();
     let (snapshots, taking) =

@@ -93,7 +93,7 @@ pub struct RawConfig {
 pub struct RawProvider {
     /// The provider's name: a built-in one ("google", "yahoo", "microsoft365", ...), your own together with `mx`, or
     /// the name that events show for any other provider, such as "mx.example.net". Not the recipients' domain: mail
-    /// for gmail.com goes to "google". This is also so for domains in `nats.own_lanes`.
+    /// for gmail.com goes to "google".
     pub name: String,
     /// Host names of its mail exchangers, if you define your own provider. ".mail.example.net" stands for all hosts
     /// in this domain.

@@ -5,20 +5,18 @@ pub(crate) mod duplicates;
 pub(crate) mod first_portion;
 pub(crate) mod orders;
 pub(crate) mod poison;
-pub(crate) mod recalled;
 pub(crate) mod screen;
 pub(crate) mod send_locks;
-pub(crate) mod window;
 
 use std::time::Duration;
 
+use fair_queue::Flow;
 use model::{Job, Timestamp};
-use queue::{JobLease, Stage};
+use queue::JobLease;
 
 use self::custody::Custody;
 use self::duplicates::InProgress;
-use self::recalled::Recalled;
-use self::window::Occupancy;
+use crate::window::Occupancy;
 
 /// A job and its lease.
 #[derive(Debug)]
@@ -27,25 +25,31 @@ pub(crate) struct ActiveJob {
     pub(crate) lease: JobLease,
     /// Keeps duplicates of the job out of this worker, until it is dropped.
     pub(crate) in_progress: InProgress,
-    pub(crate) stage: Stage,
     /// The custody at the time of the pull.
     pub(crate) initial_custody: Custody,
     /// When the nats-server stored the job.
     pub(crate) stored_at: Timestamp,
-    /// Whether it came through an overflow lane.
-    pub(crate) overflowed: bool,
+    /// Whether its domain had accepted mail lately, when it was pulled.
+    pub(crate) is_proven: bool,
     /// Whether the job was already moved to another mail exchanger because one had a problem.
     pub(crate) was_moved: bool,
     /// Whether it has had its turn under the limit of its sending domain.
     pub(crate) has_domain_token: bool,
-    /// Set while it waits for the cause for which it was recalled. It is not postponed meanwhile.
-    pub(crate) recalled: Option<Recalled>,
     pub(crate) times: Times,
-    /// The job's share of a window. Dropping it frees the share.
+    /// The job's share of the window. Dropping it frees the share.
     pub(crate) occupancy: Occupancy,
 }
 
 impl ActiveJob {
+    /// Its place in every fair queue.
+    pub(crate) fn flow(&self) -> Flow {
+        Flow {
+            class: self.job.class,
+            tenant: Some(self.job.tenant.clone()),
+            is_proven: self.is_proven,
+        }
+    }
+
     /// The current custody. It rises if the job lease may have become shared.
     pub(crate) fn custody(&self) -> Custody {
         if self.lease.may_be_shared() {

@@ -13,20 +13,20 @@
 //!
 //! The other modules:
 //!
+//! - `window`: shares the worker's memory among tenants. `pull::scheduler` fills it with jobs that have waited.
 //! - `job`: a job in progress, and the locks that keep it from being sent twice.
 //! - `limiter`: the limits of each provider, and of the sending domains that it slows.
 //! - `cache`: the bounded map in which modules remember hosts and domains.
 //! - `inspect`: answers the queries of `postrider top` and `postrider why`.
 //! - `problems`: reports what only a worker sees to the list of problems.
-//! - `service` and `background`: start and stop the tasks, with [`config`] and [`metrics`].
+//! - `service`: starts and stops the tasks, with [`config`] and [`metrics`].
 //!
 //! Invariants:
 //!
-//! - A job is settled only after its outcome, or its next schedule, is stored.
+//! - A job is settled only after its outcome, or its next wait, is stored.
 //! - Without a valid job lease, no final dot is sent.
 //! - Every pulled job is settled, returned to the queue, or redelivered.
 
-mod background;
 mod cache;
 pub mod config;
 mod connect;
@@ -45,6 +45,7 @@ mod settle;
 mod site;
 mod sites;
 mod sources;
+mod window;
 
 pub use connect::probe::{Obstacle, Probe};
 pub use service::{Delivery, Deps};

@@ -1,6 +1,6 @@
-//! Pulls jobs from the lanes of this worker, and passes each to its site.
+//! Makes the waiting jobs of this worker's lanes ready, pulls the ready ones, and passes each to its site.
 
 pub(crate) mod intake;
 pub(crate) mod owned_lanes;
-mod recall;
+mod scheduler;
 mod stream;

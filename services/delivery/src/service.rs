@@ -1,5 +1,7 @@
 //! Starts and stops the tasks of the service.
 
+mod background;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -16,9 +18,8 @@ use suppression::Suppressions;
 use telemetry::{Metrics, Traces};
 use throttle::Throttle;
 use tokens::Keys;
-use tokio::sync::Semaphore;
 
-use crate::background::{Background, QueueState};
+use self::background::{Background, QueueState};
 use crate::config::Config;
 use crate::connect::Connector;
 use crate::connect::setup::connector;
@@ -41,15 +42,17 @@ use crate::policy::Policies;
 use crate::problems;
 use crate::pull::intake::Intake;
 use crate::pull::owned_lanes::OwnedLanes;
+use crate::session::cpu::Cpu;
 use crate::session::outgoing::Hook;
 use crate::session::refusal_warnings::RefusalWarnings;
 use crate::session::sender::Sender;
 use crate::session::standings::Standings;
 use crate::settle::failures::FailureRecorder;
 use crate::settle::troubles::Troubles;
-use crate::settle::{MAX_OVERFLOW_WRITES, QUEUE_FLUSH_TIMEOUT, REDIS_FLUSH_TIMEOUT, Settler};
+use crate::settle::{self, QUEUE_FLUSH_TIMEOUT, REDIS_FLUSH_TIMEOUT, Settler};
 use crate::sites::Sites;
 use crate::sources::Sources;
+use crate::window::Window;
 
 /// The dependencies of delivery.
 pub struct Deps {
@@ -126,7 +129,7 @@ impl Delivery {
         tasks.keep_draining("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
         serve_inspection(&queue, &intake, members, &measured, &tasks);
         tasks.keep("report problems", problems::report(Arc::clone(&intake), dns, list));
-        let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
+        let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
         observe(&queue, sites.clone(), health, measured, &tasks);
         tracing::info!(worker = members.own_id(), window = config.window, "delivery working");
@@ -221,7 +224,7 @@ async fn assemble(
         history: history.clone(),
         clock: Arc::clone(&clock),
         ack_wait: queue.ack_wait(),
-        overflow_permits: Semaphore::new(MAX_OVERFLOW_WRITES),
+        proven_domains: settle::proven_domains(),
         tally: Tally::new(&metrics, config.named_providers()),
         traces,
         traffic: Arc::default(),
@@ -243,6 +246,7 @@ async fn assemble(
         body_cache: BodyCache::new(bodies),
         bodies: Bodies::new(config.window_bytes.0),
         copier: Copier { token_keys, link_keys, directory },
+        cpu: Cpu::new(tasks.clone()),
         hook,
         send_locks: SendLocks::new(history.clone(), queue.ack_wait()),
         poison: PoisonGuard::new(history.clone()),
@@ -264,6 +268,7 @@ async fn assemble(
         publisher: queue.publisher(),
         settler,
         judge,
+        window: Window::new(config.window, config.window_bytes.0),
         sites: Sites::new(config, sender, tasks.clone()),
         duplicates,
         screen,
@@ -353,11 +358,12 @@ async fn maintain_sites(intake: Arc<Intake>, tasks: Tasks) {
                 let pools = intake.sources.pools();
                 for active in sites.take_misplaced(&pools) {
                     let intake = Arc::clone(&intake);
-                    tasks.spawn("place again", async move { intake.dispatch(active).await });
+                    tasks.spawn("place again", async move { intake.dispatch(active, None).await });
                 }
-                sites.remove_unused(&pools);
+                sites.remove_unused();
                 sites.open_sessions();
-                sites.postpone_backlogs();
+                sites.shed();
+                intake.window.measure();
             }
         }
     }

@@ -2,6 +2,7 @@
 
 mod admit;
 pub(crate) mod attempt;
+pub(crate) mod cpu;
 mod learning;
 pub(crate) mod open;
 pub(crate) mod outgoing;
@@ -15,6 +16,7 @@ mod worker_steps;
 use std::time::Duration;
 
 use classify::SmtpStage;
+use fair_queue::FairPermit;
 use model::{EventKind, Timestamp};
 use throttle::{Limits, SlotGuard};
 use tokio::sync::oneshot;
@@ -133,7 +135,8 @@ impl SessionLoop<'_> {
             let encoding = self.encoding();
             let permit = &self.permit;
             self.following =
-                try_next_message(self.sender, self.site, encoding, &self.claim, permit).await;
+                try_next_message(self.sender, self.site, encoding, &self.claim, permit, current)
+                    .await;
         }
     }
 
@@ -156,6 +159,7 @@ impl SessionLoop<'_> {
             biased;
             disposition = &mut sending => disposition,
             next_disposition = stall_or_shutdown(sender) => {
+                outgoing.active.occupancy.stall(&outgoing.active.job.tenant);
                 let _stalled = site.count_session(SessionState::Stalled);
                 let releasing = release_next(sender, site, self.following.take(), next_disposition);
                 tokio::join!(sending, releasing, outgoing.clear_suspicion(sender)).0
@@ -173,7 +177,7 @@ impl SessionLoop<'_> {
     /// Updates the site after a message. Only the first message of a connection affects the circuit
     /// breaker. The breaker opens if the connection ended without a reply or with 421. Any other
     /// reply is about the message. So is a 421 after the final dot, if the site accepts other
-    /// messages (ADR 11). A refusal for our pace is left to the throttle.
+    /// messages. A refusal for our pace is left to the throttle.
     fn update_site(&self, disposition: &Disposition) {
         let (Disposition::Settle(judgement), site) = (disposition, self.site) else {
             return;
@@ -337,7 +341,9 @@ async fn first_sendable<'site>(
 ) -> Option<Outgoing> {
     let mut next = Some(turn);
     while let Some(turn) = next {
-        if let Some(outgoing) = prepare_or_dispose(sender, site, encoding, turn.take()?).await {
+        let cpu = sender.cpu.permit(site, None).await;
+        if let Some(outgoing) = prepare_or_dispose(sender, site, encoding, cpu, turn.take()?).await
+        {
             return Some(outgoing);
         }
         let can_continue = !sender.shutdown().is_requested() && !slot.is_wanted();
@@ -346,21 +352,23 @@ async fn first_sendable<'site>(
     None
 }
 
-/// Prepares a message if a job and a token are available now.
+/// Prepares the message after `current`, if a job and a token are available now.
 async fn try_next_message(
     sender: &Sender,
     site: &Site,
     encoding: BodyEncoding,
     claim: &Claim,
     Permit { slot, target }: &Permit,
+    current: &Outgoing,
 ) -> Option<Outgoing> {
     if sender.shutdown().is_requested() {
         return None;
     }
     let turn = site.turn()?;
     slot.take(&limits(sender, claim.source(), &target.path)).await.ok()?;
+    let cpu = sender.cpu.permit(site, Some(current)).await;
     let outgoing = match turn.take() {
-        Some(active) => prepare_or_dispose(sender, site, encoding, active).await,
+        Some(active) => prepare_or_dispose(sender, site, encoding, cpu, active).await,
         None => None,
     };
     if outgoing.is_none() {
@@ -373,10 +381,11 @@ async fn prepare_or_dispose(
     sender: &Sender,
     site: &Site,
     encoding: BodyEncoding,
+    cpu: FairPermit,
     mut active: ActiveJob,
 ) -> Option<Outgoing> {
     active.times.taken = Some(sender.clock.now());
-    match Outgoing::prepare(sender, site, encoding, active).await {
+    match sender.cpu.prepare(cpu, Outgoing::prepare(sender, site, encoding, active)).await {
         Ok(outgoing) => Some(outgoing),
         Err(Unsendable { active, disposition }) => {
             dispose(sender, site, active, disposition).await;

@@ -1,7 +1,7 @@
 //! Stores the outcome of an attempt, and only then acknowledges the job (ADR 4).
 //!
 //! - A final outcome: completion record, failure for the bounce mail, event, acknowledgement.
-//! - A deferral: next schedule, event, acknowledgement.
+//! - A deferral: next wait, event, acknowledgement.
 //!
 //! If the worker dies between two steps, the job is redelivered. The next worker finds the
 //! completion record and continues from there, or else attempts the job again.
@@ -11,27 +11,24 @@ pub(crate) mod trace;
 pub(crate) mod traffic;
 pub(crate) mod troubles;
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Body, Class, Clock, Event, EventKind, Job, JobId, Timestamp};
-use queue::{
-    Batching, Due, EventRecorder, JobLease, Publisher, QueueError, SharedBodies, Waitlist,
-};
-use rand::RngExt as _;
+use model::{Body, Clock, Domain, Event, EventKind, Job, JobId, Timestamp};
+use queue::{Batching, Cause, EventRecorder, JobLease, Publisher, QueueError, SharedBodies};
 use redis_state::History;
 use runtime::Shutdown;
 use telemetry::Traces;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use self::failures::FailureRecorder;
 use self::traffic::Traffic;
+use crate::cache::{Cache, Expiry};
 use crate::job::ActiveJob;
 use crate::judge::Judgement;
 use crate::metrics::Tally;
 
-/// The first delay before a schedule is published again. It doubles up to [`MAX_RETRY_DELAY`], so
+/// The first delay before a waiting job is published again. It doubles up to [`MAX_RETRY_DELAY`], so
 /// that retries do not overload a full queue.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(8);
@@ -41,14 +38,14 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const QUEUE_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long shutdown waits for pending writes to Redis.
 pub(crate) const REDIS_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many jobs from overflow lanes a worker postpones at a time. The jobs behind them wait for a
-/// campaign anyway. More writes would slow the queue for all other mail (ADR 11).
-pub(crate) const MAX_OVERFLOW_WRITES: usize = 96;
-/// A job that is not recalled for this long comes back by itself, in case its ticket was lost (ADR 73).
-const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(6 * 3600);
-/// A transactional job is postponed for at most this share of its remaining lifetime, so that it
-/// can still be attempted.
-const MAX_LIFETIME_SHARE: RangeInclusive<f64> = 0.8..=0.95;
+/// How many domains that have accepted mail are remembered, and for how long.
+const MAX_PROVEN_DOMAINS: usize = 100_000;
+const PROVEN_FOR: Duration = Duration::from_secs(24 * 3600);
+
+/// An empty [`Settler::proven_domains`].
+pub(crate) fn proven_domains() -> Cache<Domain, ()> {
+    Cache::new(MAX_PROVEN_DOMAINS, Expiry::TimeToLive(PROVEN_FOR))
+}
 
 /// Dropped when the completion record is written, or when none will be. This wakes the receiver.
 #[derive(Debug, Default)]
@@ -81,8 +78,8 @@ pub(crate) struct Settler {
     pub(crate) clock: Arc<dyn Clock>,
     /// The time after which the queue delivers a job again if its lease is not renewed.
     pub(crate) ack_wait: Duration,
-    /// Limits how many jobs from overflow lanes are postponed at a time.
-    pub(crate) overflow_permits: Semaphore,
+    /// The domains that have accepted mail lately. Their jobs go before those for other domains.
+    pub(crate) proven_domains: Cache<Domain, ()>,
     pub(crate) tally: Tally,
     pub(crate) traces: Traces,
     /// Recent results, for operators.
@@ -110,6 +107,9 @@ impl Settler {
         // that gets the job next.
         if event.kind != EventKind::Delivered && !self.holds(&active.lease).await {
             return tracing::info!(job = %active.job.id, "job lease lost, leaving the job to redelivery");
+        }
+        if event.kind == EventKind::Delivered {
+            self.proven_domains.insert(active.job.destination().clone(), ());
         }
         self.tally.settled(&active, event);
         trace::record(&self.traces, &active, event);
@@ -161,11 +161,8 @@ impl Settler {
         drop(signal);
         self.record_outcome(&active.job, &completion).await?;
         if active.initial_custody.was_elsewhere() {
-            // An earlier worker may have stored a schedule before it died. That would send the job
-            // again.
-            let class = active.job.class;
-            let to = active.job.destination();
-            Box::pin(self.publisher.purge_schedule(class, to, job)).await?;
+            // An earlier worker may have stored it as waiting before it died. That would send the job again.
+            Box::pin(self.publisher.remove_waiting((&*active.job).into())).await?;
         }
         self.acknowledge(active, &completion).await;
         Ok(())
@@ -173,12 +170,12 @@ impl Settler {
 
     /// Acknowledges a job whose final event is stored, and gives up its claim on a shared body.
     async fn acknowledge(&self, active: ActiveJob, completion: &Completion) {
-        let ActiveJob { job, lease, in_progress, occupancy, recalled, .. } = active;
+        let ActiveJob { job, lease, in_progress, occupancy, .. } = active;
         if let Body::Shared(body) = &job.body {
             self.bodies.end(body);
         }
         // From here on, a duplicate finds the completion record.
-        drop((job, occupancy, in_progress, recalled));
+        drop((job, occupancy, in_progress));
         if lease.is_last() {
             return lease.settle();
         }
@@ -197,99 +194,76 @@ impl Settler {
         let batching = active.custody().batching();
         let ActiveJob { mut job, lease, .. } = active;
         job.attempt = event.attempt;
-        if !self.schedule(&job, &lease, at.into(), batching, None).await {
+        if !self.store_wait(&job, &lease, Cause::Time, at, batching).await {
             return Ok(());
         }
-        active.in_progress.mark_scheduled();
+        active.in_progress.mark_stored();
         self.record(api::encode_event(event)).await?;
-        // Acknowledge at once: a redelivery would be a duplicate of the scheduled job.
+        // Acknowledge at once: a redelivery would be a duplicate of the waiting job.
         lease.settle_now().await;
         Ok(())
     }
 
     /// Puts the job back into the queue for `delay`. It was not attempted.
-    pub(crate) async fn postpone(&self, active: ActiveJob, delay: Duration) {
-        self.put_back(active, delay, None).await;
+    pub(crate) async fn delay(&self, active: ActiveJob, delay: Duration) {
+        let until = self.after(delay).min(active.job.expires_at);
+        self.put_back(active, Cause::Time, until).await;
     }
 
-    /// Puts the job back into the queue until it is recalled from `waitlist`, or expires. It was not attempted.
-    pub(crate) async fn postpone_until_recalled(&self, active: ActiveJob, waitlist: Waitlist) {
-        let delay = LONGEST_POSTPONEMENT.min(self.remaining_lifetime(&active.job));
-        self.put_back(active, delay, Some(waitlist)).await;
+    /// Puts the job on the waitlist for `cause`, at most until it expires. It was not attempted.
+    pub(crate) async fn postpone(&self, active: ActiveJob, cause: Cause) {
+        let until = active.job.expires_at;
+        self.put_back(active, cause, until).await;
     }
 
-    async fn put_back(&self, active: ActiveJob, delay: Duration, waitlist: Option<Waitlist>) {
-        if !self.holds(&active.lease).await {
-            return tracing::info!(job = %active.job.id, "job lease lost, leaving the job to redelivery");
-        }
+    async fn put_back(&self, active: ActiveJob, cause: Cause, until: Timestamp) {
         let batching = active.custody().batching();
-        let permits = active.overflowed.then_some(&self.overflow_permits);
         let ActiveJob { job, lease, .. } = active;
-        let delay = match job.class {
-            Class::Transactional => {
-                let part = rand::rng().random_range(MAX_LIFETIME_SHARE);
-                delay.min(self.remaining_lifetime(&job).mul_f64(part))
-            }
-            Class::Bulk => delay,
-        };
-        let due = Due { at: self.after(delay.max(self.min_delay())), waitlist };
-        if !self.schedule(&job, &lease, due, batching, permits).await {
+        if !self.store_wait(&job, &lease, cause, until, batching).await {
             return;
         }
-        active.in_progress.mark_scheduled();
-        // The job keeps its permit meanwhile. So a backlog is postponed no faster than nats-server
+        active.in_progress.mark_stored();
+        // The job keeps its room meanwhile. So a backlog is postponed no faster than nats-server
         // removes it.
         lease.settle_with_backpressure().await;
     }
 
-    /// Stores the job's next schedule, with unlimited retries. Returns
+    /// Stores the job's next wait, with unlimited retries. Returns
     /// `false` and leaves the job to redelivery if the lease is lost, or on
     /// [`QueueError::NotKnown`].
     ///
-    /// A write that failed may still have stored the schedule, which must not fire before it is
-    /// stored again. So each retry sets a time far enough ahead, and replaces the previous schedule
-    /// under the job's own subject. A job that another worker may have uses that subject from the
-    /// start, so that it replaces the schedule of its duplicate, too.
-    ///
-    /// Takes one of `permits` for each write, and releases it between retries.
-    async fn schedule(
+    /// A write that failed may still have stored the job. So each retry sets a deadline far enough ahead, and replaces the
+    /// previous wait under the job's own subject. A job that another worker may have uses that subject from the start, so
+    /// that it replaces the wait of its duplicate, too.
+    async fn store_wait(
         &self,
         job: &Job,
         lease: &JobLease,
-        mut due: Due,
+        cause: Cause,
+        mut until: Timestamp,
         mut batching: Batching,
-        permits: Option<&Semaphore>,
     ) -> bool {
         let mut pause = FIRST_RETRY_DELAY;
         loop {
-            let mut permit = None;
-            if let Some(permits) = permits {
-                permit = permits.acquire().await.ok();
-                due.at = due.at.max(self.after(self.min_delay()));
-            }
             if !self.holds(lease).await {
                 tracing::info!(job = %job.id, "job lease lost, leaving the job to redelivery");
                 return false;
             }
             let payload = api::encode_job(job).into();
-            let publisher = &self.publisher;
-            let class = job.class;
-            let to = job.destination();
-            let stored = publisher.schedule(class, to, job.id, due, payload, batching);
-            let error = match stored.await {
+            let error = match self.publisher.wait(job.into(), cause, until, payload, batching).await
+            {
                 Ok(()) => return true,
-                // The job may be scheduled already. Its redelivery counts as a possible duplicate.
+                // The job may be stored already. Its redelivery counts as a possible duplicate.
                 Err(QueueError::NotKnown) => {
-                    tracing::info!(job = %job.id, "not known whether the job is scheduled, leaving it to redelivery");
+                    tracing::info!(job = %job.id, "not known whether the waiting job is stored, leaving it to redelivery");
                     return false;
                 }
                 Err(error) => error,
             };
-            drop(permit);
-            tracing::warn!(job = %job.id, %error, "schedule not stored, publishing again");
+            tracing::warn!(job = %job.id, %error, "waiting job not stored, publishing again");
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(MAX_RETRY_DELAY);
-            due.at = due.at.max(self.after(2 * self.ack_wait));
+            until = until.max(self.after(2 * self.ack_wait));
             batching = Batching::Single;
         }
     }
@@ -303,11 +277,6 @@ impl Settler {
             }
         };
         lease.is_valid() || Box::pin(waiting).await
-    }
-
-    /// The shortest time after which a postponed job comes back by itself.
-    fn min_delay(&self) -> Duration {
-        self.ack_wait / 3
     }
 
     /// How much of the job's lifetime is left.
@@ -379,10 +348,6 @@ impl Settler {
     /// The completion record for a job that ended with `event`.
     fn completion(&self, active: &ActiveJob, event: Vec<u8>) -> Completion {
         let lifetime = self.remaining_lifetime(&active.job);
-        Completion {
-            job: active.job.id,
-            event,
-            ttl: active.custody().completion_ttl(active.stage, lifetime),
-        }
+        Completion { job: active.job.id, event, ttl: active.custody().completion_ttl(lifetime) }
     }
 }

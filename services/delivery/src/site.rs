@@ -3,14 +3,13 @@
 //! Domains with the same set of MX hosts share a site and its connections, if their mail is sent in the same way and
 //! from the same pool. All domains share the site of a pool that has only relays. The
 //! limits of the provider apply to all of its sites together. A site exists while it has jobs or connections, or
-//! is known to be slow.
+//! remembers a failure.
 
 mod backlog;
 mod circuit_breaker;
 pub(crate) mod claim;
-mod fair_queue;
 pub(crate) mod misnamed;
-mod postponing;
+mod send_rate;
 pub(crate) mod session_count;
 mod source_choice;
 mod worker_waits;
@@ -18,22 +17,26 @@ mod worker_waits;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Class, Provider, Tenant};
+use fair_queue::{FairQueue, Flow};
+use model::{Class, Provider};
 use parking_lot::{Mutex, MutexGuard};
 use routing::Route;
 use throttle::Waiter;
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
+use self::backlog::Causes;
 use self::claim::SiteSource;
-use self::fair_queue::FairQueue;
-use self::postponing::{Causes, Postponing};
+use self::send_rate::SendRate;
 use self::session_count::{ConnectLimit, SessionState, Sessions};
 use self::source_choice::SourceChoice;
 use crate::config::Transport;
 use crate::job::ActiveJob;
-use crate::job::window::Stay;
 use crate::sources::pools::{ActivePool, Placement};
+
+/// The fixed cost of a message, in bytes. Tenants get equal shares of a site by the sum of this and the sizes.
+const MESSAGE_COST: u64 = 64 << 10;
 
 /// One set of mail exchangers.
 pub(crate) struct Site {
@@ -43,27 +46,51 @@ pub(crate) struct Site {
     pub(crate) sources: Vec<SiteSource>,
     pub(crate) transport: Transport,
     causes: Causes,
-    /// More waiting jobs than this are a backlog.
-    small_backlog: usize,
+    /// With more jobs than this, the site has waitlists of its own.
+    large: usize,
     state: Mutex<State>,
     arrived: Notify,
     /// Held by the session that waits for any of several sources.
     pub(crate) admission: tokio::sync::Mutex<()>,
     transactional_arrived: Notify,
+    overtaken: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    waiting: FairQueue<ActiveJob>,
-    postponing: Postponing,
+    waiting: FairQueue<Queued>,
+    /// Whether it has accepted mail, or has had a job for a proven domain.
+    is_proven: bool,
+    send_rate: SendRate,
     /// How many sessions have a [`Turn`].
     turns: usize,
     /// The total number of jobs taken for sending, less those that were then not sent.
     taken: u64,
-    /// How many waiting jobs the site keeps while it is slow.
-    share: usize,
+    /// The total number of jobs that went to a waitlist.
+    turned_away: usize,
+    /// When the worker was last found to be the bottleneck. Waiting before that does not count against the site.
+    worker_was_slow_at: Option<Instant>,
     sessions: Sessions,
     choice: SourceChoice,
+}
+
+impl State {
+    fn next_flow(&self) -> Option<Flow> {
+        self.waiting.next(|_, _| true).map(|(flow, _)| flow.clone())
+    }
+}
+
+struct Queued {
+    active: ActiveJob,
+    since: Instant,
+}
+
+impl Queued {
+    fn new(active: ActiveJob) -> (Flow, u64, Self) {
+        // All jobs of a site go to the same MX hosts, so a tenant's jobs keep their order.
+        let flow = Flow { is_proven: true, ..active.flow() };
+        (flow, MESSAGE_COST + active.job.body_size, Self { active, since: Instant::now() })
+    }
 }
 
 impl Site {
@@ -72,7 +99,7 @@ impl Site {
         placement: Placement,
         sources: Vec<SiteSource>,
         transport: Transport,
-        small_backlog: usize,
+        large: usize,
     ) -> Self {
         let Placement { route, pool, .. } = placement;
         let choice = SourceChoice::new(
@@ -80,15 +107,16 @@ impl Site {
         );
         Self {
             causes: Causes::of(route.site(), &sources, transport),
-            small_backlog,
+            large,
             route,
             pool,
             sources,
             transport,
-            state: Mutex::new(State { share: usize::MAX, choice, ..State::default() }),
+            state: Mutex::new(State { choice, ..State::default() }),
             arrived: Notify::new(),
             admission: tokio::sync::Mutex::default(),
             transactional_arrived: Notify::new(),
+            overtaken: Notify::new(),
         }
     }
 
@@ -104,11 +132,29 @@ impl Site {
     /// Queues a job.
     pub(crate) fn push_back(&self, active: ActiveJob) {
         let class = active.job.class;
-        self.lock().waiting.push(active, Instant::now());
+        let mut state = self.lock();
+        state.is_proven |= active.is_proven;
+        let (flow, cost, queued) = Queued::new(active);
+        let next = state.next_flow();
+        state.waiting.push(flow, cost, queued);
+        if next.is_some() && state.next_flow() != next {
+            self.overtaken.notify_waiters();
+        }
+        drop(state);
         self.arrived.notify_one();
         if class == Class::Transactional {
             self.transactional_arrived.notify_one();
         }
+    }
+
+    /// The flow of the job that would be taken now.
+    pub(crate) fn next_flow(&self) -> Flow {
+        self.lock().next_flow().unwrap_or_else(|| Flow::of_class(Class::Bulk))
+    }
+
+    /// Resolves when a job of another flow has come, and is next.
+    pub(crate) fn overtaken(&self) -> Notified<'_> {
+        self.overtaken.notified()
     }
 
     /// Waits until a transactional job is queued. Each job wakes one caller.
@@ -118,8 +164,12 @@ impl Site {
 
     /// Puts a job back to the front: it was taken and nothing was sent.
     pub(crate) fn put_back(&self, active: ActiveJob) {
+        let (flow, cost, mut queued) = Queued::new(active);
         let mut state = self.lock();
-        state.waiting.push_front(active, Instant::now());
+        // The first job of a flow says how long the flow has waited.
+        queued.since =
+            state.waiting.firsts().fold(queued.since, |since, (_, first)| since.min(first.since));
+        state.waiting.push_front(flow, cost, queued);
         state.taken -= 1;
         drop(state);
         self.arrived.notify_one();
@@ -164,17 +214,13 @@ impl Site {
 
     /// Removes and returns all waiting jobs.
     pub(crate) fn take_all(&self) -> Vec<ActiveJob> {
-        self.lock().waiting.take(|_| true)
+        self.take(|_| true)
     }
 
     /// Removes and returns the waiting jobs that match `filter`.
     pub(crate) fn take(&self, filter: impl Fn(&ActiveJob) -> bool) -> Vec<ActiveJob> {
-        self.lock().waiting.take(filter)
-    }
-
-    /// Removes and returns the waiting jobs that came from their provider's own lane.
-    pub(crate) fn take_provider_lane_jobs(&self) -> Vec<ActiveJob> {
-        self.take(|active| active.occupancy.stay() == Stay::Unbounded)
+        let taken = self.lock().waiting.take(|queued| filter(&queued.active));
+        taken.into_iter().map(|queued| queued.active).collect()
     }
 
     /// Whether another session than the caller's serves this site.
@@ -219,7 +265,9 @@ impl Site {
 
     /// Records a delivered message.
     pub(crate) fn record_delivery(&self) {
-        self.lock().sessions.record_delivery(Instant::now());
+        let mut state = self.lock();
+        state.is_proven = true;
+        state.sessions.record_delivery(Instant::now());
     }
 
     /// Whether a message was delivered recently.
@@ -234,12 +282,12 @@ impl Site {
 
     /// Calls `visit` for each waiting job.
     pub(crate) fn inspect(&self, visit: impl FnMut(&ActiveJob)) {
-        self.lock().waiting.iter().for_each(visit);
+        self.lock().waiting.iter().map(|queued| &queued.active).for_each(visit);
     }
 
     /// The recent send rate.
     pub(crate) fn jobs_per_second(&self) -> f64 {
-        self.lock().postponing.jobs_per_second()
+        self.lock().send_rate.jobs_per_second()
     }
 
     /// How many connections it has.
@@ -263,19 +311,10 @@ impl Site {
         sessions.connect_limit(self.max_connections(), Instant::now())
     }
 
-    /// Whether it has no jobs and no sessions.
-    pub(crate) fn is_idle(&self) -> bool {
-        let state = self.lock();
-        state.waiting.len() == 0 && state.sessions.is_unused(Instant::now())
-    }
-
-    /// Whether the site can be removed: it has no jobs, no sessions, and no state that later jobs
-    /// need.
+    /// Whether the site can be removed: it has no jobs, no sessions, and no state that later jobs need.
     pub(crate) fn is_unused(&self) -> bool {
         let state = self.lock();
-        let now = Instant::now();
-        let is_idle = state.waiting.len() == 0 && state.sessions.is_unused(now);
-        is_idle && !state.postponing.is_slow(now)
+        state.waiting.is_empty() && state.sessions.is_unused(Instant::now())
     }
 }
 
@@ -284,8 +323,10 @@ impl Waiter for Site {
         self.lock().waiting.next_class()
     }
 
-    fn sole_tenant(&self, class: Class) -> Option<Tenant> {
-        self.lock().waiting.sole_tenant(class).cloned()
+    fn flow(&self) -> Flow {
+        let state = self.lock();
+        let flow = state.waiting.as_one_flow().unwrap_or_else(|| Flow::of_class(Class::Bulk));
+        Flow { is_proven: state.is_proven, ..flow }
     }
 
     fn skip_bulk(&self) {
@@ -303,8 +344,8 @@ impl Turn<'_> {
     /// The next job. `None` if all waiting jobs were removed in the meantime.
     pub(crate) fn take(self) -> Option<ActiveJob> {
         let mut state = self.site.lock();
-        let mut active = state.waiting.pop()?;
-        active.recalled = None;
+        let Queued { active, .. } = state.waiting.pop()?;
+        active.occupancy.proceed();
         state.taken += 1;
         Some(active)
     }

@@ -1,7 +1,5 @@
 //! All sites of a worker: opens their sessions, postpones their jobs, and removes sites without work.
 
-mod backlogs;
-mod crowds;
 mod limits;
 
 use std::collections::HashMap;
@@ -11,15 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::FutureExt as _;
 use parking_lot::{Mutex, MutexGuard};
+use queue::Cause;
 use runtime::Tasks;
-use throttle::Bottleneck;
+use throttle::{Bottleneck, Waiter as _};
 
-use self::crowds::Crowds;
 use crate::config::{Config, Transport, TransportTable};
 use crate::connect::waits::Waits;
 use crate::job::ActiveJob;
-use crate::job::recalled::{Recalls, Room};
-use crate::job::window::{Stay, Window};
 use crate::judge::Judge;
 use crate::metrics::Tally;
 use crate::session::sender::Sender;
@@ -31,19 +27,8 @@ use crate::site::session_count::SessionState;
 use crate::sources::outlet::Outlet;
 use crate::sources::pools::{ActivePool, Placement, Pools};
 
-/// The slow window, for jobs that stay for long, is 1/`SLOW_SHARE` of the worker's whole window.
-pub(crate) const SLOW_SHARE: usize = 3;
-/// Slow sites do not keep jobs in 1/`PASSING_SHARE` of the slow window. This part is for jobs that are being postponed, and
-/// for jobs that have just come.
-const PASSING_SHARE: usize = 4;
-/// Recalled jobs that do not move have 1/`RECALLED_SHARE` of what slow sites may keep.
-const RECALLED_SHARE: usize = 3;
-/// The recalled jobs for one cause have at most 1/`CAUSE_SHARE` of the whole window.
-const CAUSE_SHARE: usize = 10;
-/// A slow site keeps at least 1/`SITE_SHARE` of the whole window, unless there are many slow sites.
-const SITE_SHARE: usize = 40;
-/// If as many jobs as 1/`BACKLOG_SHARE` of the whole window wait for a site, further jobs for it may go to the slow window at once.
-const BACKLOG_SHARE: usize = 400;
+/// A site is large if its jobs would take this part of the window, as a divisor.
+const LARGE_PART: usize = 80;
 
 /// Mail to the same hosts that is sent the same way, from the same pool, shares a site.
 type ByKey = HashMap<(routing::Site, Transport, Arc<ActivePool>), Arc<Site>>;
@@ -58,38 +43,18 @@ pub(crate) struct Sites {
     misnamed: Arc<MisnamedProviders>,
     /// The most jobs that the worker has in progress.
     window: usize,
-    /// The most jobs, and the most bytes, that all slow sites keep together.
-    max_kept_jobs: usize,
-    max_kept_bytes: u64,
-    /// The slow window.
-    slow: Window,
-    recalls: Arc<Recalls>,
-    crowds: Arc<Crowds>,
     sender: Arc<Sender>,
     tasks: Tasks,
 }
 
 impl Sites {
     pub(crate) fn new(config: &Config, sender: Arc<Sender>, tasks: Tasks) -> Self {
-        let slow_bytes = config.window_bytes.0 / SLOW_SHARE as u64;
-        let slow_jobs = config.window / SLOW_SHARE;
-        let max_kept_jobs = slow_jobs - slow_jobs / PASSING_SHARE;
-        let room = Room {
-            all: max_kept_jobs / RECALLED_SHARE,
-            still: config.window / SITE_SHARE,
-            moving: config.window / CAUSE_SHARE,
-        };
         Self {
             by_key: Arc::default(),
             pools_revision: Arc::default(),
             transport: Arc::new(config.transport.clone()),
             misnamed: Arc::new(MisnamedProviders::among(config.named_providers())),
             window: config.window,
-            max_kept_jobs,
-            max_kept_bytes: slow_bytes - slow_bytes / PASSING_SHARE as u64,
-            slow: Window::new(slow_jobs, slow_bytes, Stay::Bounded),
-            recalls: Arc::new(Recalls::new(room)),
-            crowds: Arc::default(),
             sender,
             tasks,
         }
@@ -100,19 +65,9 @@ impl Sites {
         &self.sender.waits
     }
 
-    /// The window for jobs of all streams that stay for long.
-    pub(crate) fn slow(&self) -> Window {
-        self.slow.clone()
-    }
-
-    /// The demand for postponed jobs.
-    pub(crate) fn recalls(&self) -> &Arc<Recalls> {
-        &self.recalls
-    }
-
     /// Queues a job for the site of `placement`, and opens one more connection if the site needs it. At shutdown the job goes
     /// back to the queue.
-    pub(crate) fn push(&self, placement: Placement, mut active: ActiveJob) {
+    pub(crate) fn push(&self, placement: Placement, active: ActiveJob) {
         let Placement { route, pool, published } = &placement;
         self.misnamed.check(active.job.destination(), route.provider());
         if let Some(domain) = self.limited_domain(route.provider(), &active) {
@@ -127,29 +82,31 @@ impl Sites {
         let site = by_key
             .entry((route.site().clone(), transport, Arc::clone(pool)))
             .or_insert_with(|| Arc::new(self.site(placement, transport)));
-        active.recalled = active.recalled.take().filter(|recalled| site.keeps(recalled));
-        if self.crowds.keep_out(site, &active) {
-            return self.postpone_until_recalled(active, site.cause());
+        if let Some(cause) = site.turn_away(&active) {
+            return self.postpone(active, cause);
         }
-        self.choose_window(site, &active);
         site.push_back(active);
-        if site.is_slow() {
-            self.postpone_above_share(site);
-        }
         if site.try_add_session() {
             self.open_session(Arc::clone(site));
         }
     }
 
-    /// Moves a job to the slow window if its site is slow or has a backlog. This frees the window
-    /// of its stream for other sites.
-    fn choose_window(&self, site: &Site, active: &ActiveJob) {
-        let has_room = || !active.overflowed && self.has_room();
-        if site.is_slow() {
-            active.occupancy.move_to(&self.slow);
-        } else if is_backlog(site.waiting(), self.window, has_room) {
-            active.occupancy.try_move_to(&self.slow);
+    /// Moves the jobs that slow sites cannot keep to their waitlists. To be called once a second.
+    pub(crate) fn shed(&self) {
+        for (active, cause) in self.all().iter().flat_map(|site| site.shed()) {
+            self.postpone(active, cause);
         }
+    }
+
+    /// Puts a job on the waitlist for `cause`, in the background. Ends it instead if it was cancelled while it waited
+    /// here, because the review for that may be over.
+    pub(crate) fn postpone(&self, active: ActiveJob, cause: Cause) {
+        if let Some(judgement) = self.sender.screen.screen(&active.job) {
+            self.sender.settle(active, judgement);
+            return;
+        }
+        let settler = Arc::clone(&self.sender.settler);
+        self.tasks.spawn("postpone", async move { settler.postpone(active, cause).await });
     }
 
     /// Counts the mail of all sites.
@@ -166,16 +123,6 @@ impl Sites {
         self.sender.throttle.bottleneck(&source.path)
     }
 
-    /// Whether one more job fits into the slow window beside all that slow sites may keep.
-    fn has_room(&self) -> bool {
-        self.slow.has_more_than(self.max_kept_jobs, self.max_kept_bytes)
-    }
-
-    /// How many jobs a slow site keeps at least, unless there are many slow sites or its jobs are large.
-    fn min_share(&self) -> usize {
-        self.window / SITE_SHARE
-    }
-
     /// Ends or postpones the waiting jobs that operators have cancelled or suspended since they came.
     pub(crate) fn apply_orders(&self) {
         let orders = self.sender.screen.orders.current();
@@ -188,10 +135,10 @@ impl Sites {
                 let cancelled = Judge::cancelled(&active.job, self.sender.clock.now());
                 self.sender.settle(active, Box::new(cancelled));
             }
-            for active in site.take(|active| orders.suspended_for(&active.job, provider).is_some())
-            {
-                let time = orders.suspended_for(&active.job, provider).unwrap_or_default();
-                self.postpone(active, time);
+            let suspension = |active: &ActiveJob| orders.suspension_of(&active.job, Some(provider));
+            for active in site.take(|active| suspension(active).is_some()) {
+                let cause = suspension(&active).unwrap_or(Cause::Turn);
+                self.postpone(active, cause);
             }
         }
     }
@@ -218,26 +165,15 @@ impl Sites {
         misplaced
     }
 
-    /// Removes the sites without work. No job returns to a site of earlier `pools`.
-    pub(crate) fn remove_unused(&self, pools: &Pools) {
-        let is_replaced = |site: &Site| site.pool.revision != pools.revision && site.is_idle();
-        self.lock().retain(|_, site| !site.is_unused() && !is_replaced(site));
+    /// Removes the sites without work.
+    pub(crate) fn remove_unused(&self) {
+        self.lock().retain(|_, site| !site.is_unused());
     }
 
     /// Opens a session for each site that needs one more, for example because its pause after a failure is over.
     pub(crate) fn open_sessions(&self) {
         for site in self.lock().values().filter(|site| site.try_add_session()) {
             self.open_session(Arc::clone(site));
-        }
-    }
-
-    /// Returns the waiting jobs of slow sites that came from their providers' own lanes. Called when lanes move: the next
-    /// owner of such a lane fills a new window with jobs for the same provider, and the old jobs would add to these.
-    pub(crate) fn give_back_provider_lane_jobs(&self) {
-        for site in self.lock().values().filter(|site| site.is_slow()) {
-            for active in site.take_provider_lane_jobs() {
-                self.tasks.spawn("give back", active.give_back());
-            }
         }
     }
 
@@ -267,7 +203,7 @@ impl Sites {
         };
         let sources = placement.pool.members.iter().map(source).collect();
         self.tally().expect_mail_for(provider);
-        Site::new(placement, sources, transport, self.min_share())
+        Site::new(placement, sources, transport, self.window / LARGE_PART)
     }
 
     fn open_session(&self, site: Arc<Site>) {
@@ -283,7 +219,8 @@ impl Sites {
 
     /// Serves a site over one connection. Once this is open, the site is known to answer, and may need more connections.
     async fn serve(&self, site: &Arc<Site>) {
-        let Some(opened) = open::open(&self.sender, site).await else {
+        let opening = routing::on_behalf_of(site.flow(), open::open(&self.sender, site));
+        let Some(opened) = opening.await else {
             return;
         };
         let _connected = site.count_session(SessionState::Connected);
@@ -308,32 +245,5 @@ impl Sites {
 
     fn lock(&self) -> MutexGuard<'_, ByKey> {
         self.by_key.lock()
-    }
-}
-
-/// Whether the next job for a site goes to the slow window at once, although the site is not known to be slow. `waiting` jobs
-/// wait for the site, and the whole window has room for `window` jobs.
-///
-/// It takes seconds until a silent site is found to be slow, and a site that is only a little too slow is never found. The
-/// jobs of such a site would fill the window of their stream. So beyond the first few, jobs go to the slow window: a limited
-/// number for each site, and more if `has_room` says that slow sites do not need the room (ADR 11).
-fn is_backlog(waiting: usize, window: usize, has_room: impl FnOnce() -> bool) -> bool {
-    let threshold = (window / BACKLOG_SHARE).max(1);
-    waiting >= threshold && (waiting < threshold + window / SITE_SHARE || has_room())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_backlog;
-
-    #[test]
-    fn a_site_keeps_more_jobs_where_there_is_room() {
-        for has_room in [false, true] {
-            let is_backlog = |waiting| is_backlog(waiting, 10_000, || has_room);
-            let backlogs = [24, 25, 274, 275, 5000].map(is_backlog);
-            assert_eq!(backlogs, [false, true, true, has_room, has_room]);
-        }
-        assert!(!is_backlog(0, 100, || true));
-        assert!(is_backlog(1, 100, || false));
     }
 }

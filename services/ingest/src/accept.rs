@@ -43,7 +43,6 @@ use self::origin::Origin;
 use self::quotas::QuotaMeter;
 use self::readiness::Readiness;
 use self::store::copy_memory::CopyMemory;
-use self::store::lane_chooser::LaneChooser;
 use self::store::published::answers;
 use self::unsubscribe::MissingLinks;
 use crate::config::Config;
@@ -67,7 +66,6 @@ pub(crate) struct Acceptor {
     pub(crate) config: Arc<Config>,
     pub(crate) memory: Arc<Memory>,
     pub(crate) publisher: Publisher,
-    pub(crate) lanes: LaneChooser,
     pub(crate) bodies: SharedBodies,
     pub(crate) copy_memory: CopyMemory,
     pub(crate) events: EventRecorder,

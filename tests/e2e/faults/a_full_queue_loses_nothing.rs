@@ -11,7 +11,7 @@ use model::{ByteSize, Clock as _, SystemClock};
 use postrider::local::Service;
 use tests::{
     Api, Books, Cluster, Disk, Order, PATIENCE, Setup, completions, eventually, flush_all, keyed,
-    letter_of, messages, own_lanes, submit_all, submit_stubbornly,
+    letter_of, messages, submit_all, submit_stubbornly,
 };
 use tokio::time::Instant;
 use tonic::Status;
@@ -47,7 +47,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay of a scheduled message.
 const LATER: Duration = Duration::from_secs(3600);
 
-/// One provider's own lanes take the whole campaign that the storage has room for.
+/// The mail for one domain takes all the room that the storage has.
 #[tokio::test]
 async fn mail_is_refused_only_when_the_storage_is_full() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
@@ -56,7 +56,7 @@ async fn mail_is_refused_only_when_the_storage_is_full() -> anyhow::Result<()> {
         .allowing("queue storage nearly full, refusing mail")
         .configured(|config| {
             config.nats.event_bytes = "2MiB".into();
-            config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 2)];
+            config.nats.spread_domains = vec!["gmail.example".into()];
         });
     let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;

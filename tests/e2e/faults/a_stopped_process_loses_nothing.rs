@@ -30,7 +30,7 @@ const LOGGED_MEANWHILE: [&str; 9] = [
     // reconnect.
     "recv_reset; remotely-reset pending-accept streams reached limit (20)",
     "redis does not answer, each worker keeps to its share of the limits",
-    "schedule not stored, publishing again",
+    "waiting job not stored, publishing again",
 ];
 
 #[tokio::test]

@@ -147,7 +147,7 @@ async fn other_mail_goes_on(cluster: &Cluster) -> anyhow::Result<()> {
     let receipt = acme.submit(receipt).await?.message_id;
     acme.has_event(&receipt, EventKind::Complained).await?;
 
-    // With overflow lanes, the messages that wait need not be the last ones.
+    // The messages that wait need not be the last ones.
     let summer = good("summer").map(|to| campaign(ACME, "summer", &to));
     let mut ids = Vec::new();
     submit_all(&acme, summer, |accepted| ids.push(accepted.message_id)).await?;

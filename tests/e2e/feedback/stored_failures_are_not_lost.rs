@@ -17,7 +17,7 @@ use crate::support::broker;
 async fn stored_failures_are_not_lost() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).with_cluster_lanes().start().await?;
     let settings = Settings {
-        hashed_lanes: 1,
+        lanes: 1,
         event_bytes: ByteSize(64 << 10),
         ..broker::settings(cluster.nats_url()?)
     };

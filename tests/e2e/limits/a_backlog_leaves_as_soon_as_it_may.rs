@@ -1,5 +1,4 @@
-//! Postponed mail stands still while it may not leave, and is recalled as soon as it may (ADR 73). Its own timer would
-//! bring it back only after hours.
+//! Postponed mail stands still while it may not leave, and is promoted as soon as it may (ADR 90).
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -146,7 +145,7 @@ async fn a_backlog_leaves_when_its_provider_is_back() -> anyhow::Result<()> {
             delivered.insert(event.recipient.clone());
         }
         if matches!(event.kind(), EventKind::Delivered | EventKind::Deferred) {
-            ensure!(tried.insert(event.recipient), "a deferred job was recalled");
+            ensure!(tried.insert(event.recipient), "a deferred job was tried again");
         }
     }
     let arrived: Vec<String> = cluster.ledger()?.into_iter().map(|entry| entry.recipient).collect();
@@ -158,7 +157,7 @@ async fn a_backlog_leaves_when_its_provider_is_back() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-/// Nothing is recalled, so the jobs must come back by themselves. Their tickets go too.
+/// The worker has no room for the jobs, so only their deadline brings them back. Their tickets go too.
 #[tokio::test]
 async fn a_backlog_that_may_not_leave_expires() -> anyhow::Result<()> {
     const MESSAGES: usize = 600;

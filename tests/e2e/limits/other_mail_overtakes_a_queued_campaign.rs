@@ -1,32 +1,34 @@
-//! One tenant has queued a campaign. Another tenant then submits a few messages with the same
-//! class, lane and domain. These do not wait for the campaign.
+//! One tenant has queued a campaign. Another tenant then submits a few messages with the same class, lane and domains.
+//! These do not wait for the campaign.
 
+use api::v1::SubmitRequest;
 use tests::{Books, PATIENCE, Setup, bulk, messages, submit_all};
 
 use crate::PROGRAM;
-use crate::support::drained::jobs;
+use crate::support::broker;
 
-const CAMPAIGN: usize = 2000;
+const CAMPAIGN: usize = 3000;
+const DOMAINS: usize = 40;
 const FEW: usize = 20;
-/// About 500 jobs are in the lane, and as many come from the overflow lane meanwhile.
+/// The credits of one ingest process.
+const MOST_READY: u64 = 640;
+/// The ready jobs, and the campaign's share of the first promotions.
 const IN_FRONT: usize = 1500;
 
 #[tokio::test]
 async fn other_mail_overtakes_a_queued_campaign() -> anyhow::Result<()> {
-    let campaign = messages(CAMPAIGN);
     let setup = Setup::new(PROGRAM).tenant("globex").configured(|config| config.nats.lanes = 1);
     let mut cluster = setup.start_with(0).await?;
-    let acme = cluster.api(0)?;
     let globex = cluster.api(1)?;
+    let address = |name, number| format!("{name}{number}@d{}.gmail.example", number % DOMAINS);
+    let readers: Vec<String> = (0..messages(CAMPAIGN)).map(|at| address("customer", at)).collect();
+    let call = |some: &[String]| SubmitRequest { recipients: some.to_vec(), ..bulk(&some[0]) };
+    submit_all(&cluster.api(0)?, readers.chunks(100).map(call), drop).await?;
     let mut few = Books::default();
-    let letters = (0..campaign).map(|number| bulk(&format!("customer{number}@gmail.example")));
-    submit_all(&acme, letters, drop).await?;
-    let letters = (0..FEW).map(|number| bulk(&format!("friend{number}@gmail.example")));
+    let letters = (0..FEW).map(|number| bulk(&address("friend", number)));
     submit_all(&globex, letters, |answer| few.accepted(answer)).await?;
-    let waiting = jobs(cluster.nats_url()?).await?;
-    println!("waiting: {waiting:?}");
-    assert_eq!(waiting.values().sum::<u64>() as usize, campaign + FEW);
-    assert!(waiting["B-h0"] as usize <= IN_FRONT, "{waiting:?}");
+    let ready = broker::ready_jobs(cluster.nats_url()?, "B-h0").await?;
+    assert!(ready <= MOST_READY, "{ready} jobs are ready");
 
     cluster.stack()?.start_worker("worker-1")?;
     few.read_until_ended(FEW, &mut globex.events().await?, PATIENCE).await?;

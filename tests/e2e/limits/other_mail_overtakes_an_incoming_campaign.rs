@@ -1,6 +1,6 @@
 //! A campaign arrives faster than its provider accepts it, but the provider does not count as slow.
 //! Another tenant's mail to other providers, in the same lane and class, does not wait behind it
-//! (ADR 11).
+//! (ADR 90).
 
 use std::time::Duration;
 

@@ -83,13 +83,13 @@ async fn goes_first(
     end(cluster, workers).await
 }
 
-/// A domain in that hashed lane, with its own exchanger at the provider.
+/// A domain in that lane, with its own exchanger at the provider.
 fn domain_in(lane: u32) -> anyhow::Result<Domain> {
     let lanes = LaneMap::new(LANES, &[]);
     let name = format!("h{lane}");
     for number in 0..100 {
         let domain: Domain = format!("d{number}.hosted.example").parse()?;
-        if lanes.lane(&domain, JobId::fresh()).key().ends_with(&name) {
+        if lanes.lane(&domain, JobId::fresh()).to_string() == name {
             return Ok(domain);
         }
     }

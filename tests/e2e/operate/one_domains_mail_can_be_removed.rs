@@ -17,9 +17,9 @@ use crate::support::drained::drained;
 /// To each of two domains: this many at once, and this many later.
 const MESSAGES: usize = 50;
 const LATER: Duration = Duration::from_secs(15);
-/// The subjects of the removed domain: ready jobs and schedules.
-const REMOVED: [&str; 2] = ["*.*.*.gmail_example", "*.*.*.gmail_example.>"];
-const LEFT: [&str; 2] = ["*.*.*.yahoo_example", "*.*.*.yahoo_example.>"];
+/// The subjects of the removed domain: ready jobs and waiting ones.
+const REMOVED: [&str; 2] = ["*.*.*.gmail_example", "*.*.*.gmail_example.*"];
+const LEFT: [&str; 2] = ["*.*.*.yahoo_example", "*.*.*.yahoo_example.*"];
 
 #[tokio::test]
 async fn one_domains_mail_can_be_removed() -> anyhow::Result<()> {
@@ -37,7 +37,8 @@ async fn one_domains_mail_can_be_removed() -> anyhow::Result<()> {
     submit_all(&api, letters("gmail.example"), drop).await?;
     submit_all(&api, letters("yahoo.example"), |sent| books.accepted(sent)).await?;
 
-    let all = count(&url, &[">"]).await?;
+    // Tickets hold no job.
+    let all = count(&url, &[">"]).await? - count(&url, &["dw.>"]).await?;
     let removed = count(&url, &REMOVED).await?;
     let left = count(&url, &LEFT).await?;
     assert!(removed > 1 && left > 1 && removed + left == all, "{removed} and {left} of {all}");

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use api::v1::EventKind;
 use mailsim::config::Tls;
 use mailsim::ledger::Entry;
 use rustix::process::Signal;
@@ -104,7 +105,10 @@ async fn a_job_that_is_put_back_is_next() -> anyhow::Result<()> {
     });
     let cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;
-    for number in 0..MESSAGES {
+    // Jobs that wait for the first DNS answer reach the site in any order.
+    let first = api.submit(letter("m0@single.example")).await?;
+    api.has_event(&first.message_id, EventKind::Delivered).await?;
+    for number in 1..MESSAGES {
         api.submit(letter(&format!("m{number}@single.example"))).await?;
     }
     let order = eventually("all have come", PATIENCE, async || {

@@ -7,7 +7,7 @@ use api::v1::{EventKind, SubmitRequest};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use model::{Body, Class, Domain, Job, JobId, Packing, SharedBody};
-use queue::{JobLease, Lane, PulledMessage, Queue, Stage};
+use queue::{JobLease, Lane, Queue, Stage};
 use tests::{Books, PATIENCE, Setup, letter};
 
 use crate::PROGRAM;
@@ -103,11 +103,11 @@ async fn spoil(url: &str) -> anyhow::Result<Packing> {
         bail!("the content is not in the job");
     };
     job.body = Body::Inline(with_its_end_changed(content)?);
-    let (class, domain, lane) = address(&queue)?;
+    let (class, domain, _) = address(&queue)?;
     let payload = api::encode_job(&job).into();
     let publisher = queue.publisher();
     // Under another id, because the stream remembers this job's.
-    publisher.ready(&lane, class, &domain, JobId::fresh(), payload).await?;
+    publisher.ready(broker::job(JobId::fresh(), class, &domain), payload).await?;
     lease.settle();
     Ok(job.packing)
 }
@@ -116,9 +116,8 @@ async fn spoil(url: &str) -> anyhow::Result<Packing> {
 async fn take(queue: &Queue) -> anyhow::Result<(Job, JobLease)> {
     let (leases, _) = queue.job_leases();
     let (class, _, lane) = address(queue)?;
-    let puller = queue.puller(&lane, class, Stage::Ready, &leases);
-    let messages: Vec<PulledMessage> = puller.pull(1, usize::MAX).await?.try_collect().await?;
-    let Some(PulledMessage::Job(job)) = messages.into_iter().next() else {
+    let puller = queue.puller(lane, class, Stage::Ready, &leases);
+    let Some(job) = broker::pull(&puller, 1).await?.pop() else {
         bail!("no job came");
     };
     Ok((api::decode_job(job.payload)?, job.lease))
@@ -127,7 +126,7 @@ async fn take(queue: &Queue) -> anyhow::Result<(Job, JobLease)> {
 /// The class, domain and lane of the job.
 fn address(queue: &Queue) -> anyhow::Result<(Class, Domain, Lane)> {
     let domain = "gmail.example".parse()?;
-    let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
+    let lane = queue.lanes().lane(&domain, JobId::fresh());
     Ok((Class::Transactional, domain, lane))
 }
 

@@ -8,8 +8,8 @@ use api::v1::SubmitRequest;
 use mailsim::ledger::Entry;
 use model::{Clock as _, SystemClock, Timestamp};
 use tests::{
-    PATIENCE, Setup, bulk, deliver_all, eventually, letter, limited, own_lanes, patience, provider,
-    sized, submit_all,
+    PATIENCE, Setup, bulk, deliver_all, eventually, letter, limited, patience, provider, sized,
+    submit_all,
 };
 
 use crate::PROGRAM;
@@ -27,7 +27,7 @@ async fn three_workers_keep_to_pools_weights_and_limits() -> anyhow::Result<()> 
         config.delivery.limits.learning = false;
         config.delivery.limits.connections = CONNECTIONS;
         config.delivery.limits.messages_per_connection = sized(4, 100);
-        config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 3)];
+        config.nats.spread_domains = vec!["gmail.example".into()];
     });
     let mut cluster = setup.start_with(0).await?;
     for n in 1..=6 {
@@ -98,11 +98,11 @@ fn most_at_once(entries: &[&Entry]) -> usize {
 
 /// Both pools have bulk mail in one lane, and the first needs five minutes for the messages ahead of the second's.
 #[tokio::test]
-async fn a_pool_at_its_limit_delays_no_other_in_a_providers_own_lane() -> anyhow::Result<()> {
+async fn a_pool_at_its_limit_delays_no_other_at_the_same_provider() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().configured(|config| {
         config.delivery.providers = vec![limited("gmail", 1)];
         config.delivery.window = 400;
-        config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 1)];
+        config.nats.spread_domains = vec!["gmail.example".into()];
     });
     let setup = setup.allowing("source does not work, skipping it");
     let cluster = setup.start_with(1).await?;

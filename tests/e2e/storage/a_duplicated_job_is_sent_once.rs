@@ -6,11 +6,10 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use async_nats::jetstream;
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
 use jiff::SignedDuration;
 use model::{Class, Clock as _, Domain, JobId, SystemClock};
-use queue::{Batching, Lane, Pulled, PulledMessage, Queue, Settings, Stage};
+use queue::{Batching, Cause, Lane, Pulled, Queue, Settings, Stage};
 use tests::{Books, PATIENCE, Setup, eventually, letter, replace, set, submit_all};
 use tokio::time::Instant;
 
@@ -176,7 +175,13 @@ impl PulledJob {
         let at = SystemClock.now().checked_add(NEVER)?;
         let publisher = self.queue.publisher();
         let payload = self.payload.clone();
-        let stored = publisher.schedule(CLASS, &self.domain, job, at, payload, Batching::Single);
+        let stored = publisher.wait(
+            broker::job(job, CLASS, &self.domain),
+            Cause::Time,
+            at,
+            payload,
+            Batching::Single,
+        );
         Ok(stored.await?)
     }
 
@@ -189,10 +194,16 @@ impl PulledJob {
         let all = others.chain([(job, self.payload.clone())]);
         let publisher = self.queue.publisher();
         let stored = all.map(|(job, payload)| {
-            publisher.schedule(CLASS, &self.domain, job, at, payload, Batching::Allowed)
+            publisher.wait(
+                broker::job(job, CLASS, &self.domain),
+                Cause::Time,
+                at,
+                payload,
+                Batching::Allowed,
+            )
         });
         try_join_all(stored).await?;
-        let found = publisher.pending_schedule(CLASS, &self.domain, job).await?;
+        let found = publisher.find_waiting(broker::job(job, CLASS, &self.domain)).await?;
         let payload = found.map(|pending| pending.payload);
         ensure!(payload.as_ref() == Some(&self.payload), "it does not wait");
         let own = format!("{job}");
@@ -205,22 +216,21 @@ impl PulledJob {
     async fn fire_schedule(&self) -> anyhow::Result<()> {
         let job = api::decode_job(self.payload.clone())?.id;
         let publisher = self.queue.publisher();
-        let now = SystemClock.now();
-        let hastening = publisher.hasten(CLASS, &self.domain, job, now, Instant::now());
-        Ok(hastening.await?)
+        let waking = publisher.wake(broker::job(job, CLASS, &self.domain), Instant::now());
+        Ok(waking.await?)
     }
 
     /// Stores it as a job that no worker has had.
     async fn store_as_new(&self) -> anyhow::Result<()> {
         let publisher = self.queue.publisher();
         let payload = self.payload.clone();
-        let stored = publisher.ready(&self.lane, CLASS, &self.domain, JobId::fresh(), payload);
+        let stored = publisher.ready(broker::job(JobId::fresh(), CLASS, &self.domain), payload);
         Ok(stored.await?)
     }
 
     /// Stores it as one that has come due.
     async fn come_due(&self) -> anyhow::Result<()> {
-        let due = format!("dr.t.{}.{}", self.lane.key(), self.domain.token());
+        let due = format!("dr.t.{}.{}", self.lane, self.domain.token());
         let stored = self.jetstream.publish(due, self.payload.clone()).await?;
         stored.await?;
         Ok(())
@@ -238,7 +248,7 @@ async fn an_ended_job_is_not_sent_again() -> anyhow::Result<()> {
     books.accepted(api.submit(letter("ann@gmail.example")).await?);
     let url = cluster.nats_url()?.to_owned();
     let queue = Queue::connect(broker::settings(&url)).await?;
-    let (lane, domain, job) = the_job(&queue).await?;
+    let (_, domain, job) = the_job(&queue).await?;
     let payload = job.payload.clone();
     job.lease.release().await;
 
@@ -248,16 +258,16 @@ async fn an_ended_job_is_not_sent_again() -> anyhow::Result<()> {
     books.read_until_ended(1, &mut events, PATIENCE).await?;
     tokio::time::sleep(WARM_UP).await;
     // A fresh id simulates a stream that does not know the job's id.
-    queue.publisher().ready_again(&lane, CLASS, &domain, JobId::fresh(), payload).await?;
+    queue.publisher().ready_again(broker::job(JobId::fresh(), CLASS, &domain), payload).await?;
     drained(&url).await?;
     assert_eq!(cluster.ledger()?.len(), 1);
     cluster.finish().await
 }
 
-/// A call stored jobs in the overflow lane, got no answer, and was repeated. Two workers pull the
+/// A call stored jobs, got no answer, and was repeated. Two workers pull the
 /// duplicates at the same time.
 #[tokio::test]
-async fn a_job_in_two_lanes_is_sent_once() -> anyhow::Result<()> {
+async fn a_job_in_two_workers_is_sent_once() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| config.nats.lanes = 1);
     let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
@@ -277,14 +287,12 @@ async fn a_job_in_two_lanes_is_sent_once() -> anyhow::Result<()> {
     tokio::time::sleep(WARM_UP).await;
     let publisher = queue.publisher();
     let domain = "gmail.example".parse::<Domain>()?;
-    let own = queue.lanes().lane(&domain, JobId::fresh());
-    let overflow = queue.lanes().overflow(&api::decode_job(payloads[0].clone())?.tenant);
     let stored = payloads.iter().map(|payload| async {
         let first = payload.clone();
         let again = payload.clone();
         tokio::try_join!(
-            publisher.ready(overflow, CLASS, &domain, JobId::fresh(), first),
-            publisher.ready_again(own, CLASS, &domain, JobId::fresh(), again),
+            publisher.ready(broker::job(JobId::fresh(), CLASS, &domain), first),
+            publisher.ready_again(broker::job(JobId::fresh(), CLASS, &domain), again),
         )
     });
     try_join_all(stored).await?;
@@ -320,13 +328,12 @@ async fn a_job_waits_after_losing_its_send_lock() -> anyhow::Result<()> {
     let payloads = all_taken(&queue).await?;
     let waiting = api::decode_job(payloads[2].clone())?.id;
     let domain = "gmail.example".parse::<Domain>()?;
-    let lane = queue.lanes().lane(&domain, JobId::fresh());
 
     cluster.stack()?.start_worker("worker-1")?;
     // The first job occupies the connection until the others have queued in this order.
     for payload in payloads {
         let publisher = queue.publisher();
-        publisher.ready_again(lane, CLASS, &domain, JobId::fresh(), payload).await?;
+        publisher.ready_again(broker::job(JobId::fresh(), CLASS, &domain), payload).await?;
         eventually("the job is pulled", PATIENCE, async || {
             let left = broker::undelivered(&url, &["T-"]).await?;
             Ok((left == 0).then_some(()))
@@ -356,7 +363,7 @@ async fn a_job_waits_after_losing_its_send_lock() -> anyhow::Result<()> {
 
 /// Connects to the queue of a cluster with one lane.
 async fn of_one_lane(url: &str) -> anyhow::Result<Queue> {
-    let settings = Settings { hashed_lanes: 1, ..broker::settings(url) };
+    let settings = Settings { lanes: 1, ..broker::settings(url) };
     Ok(Queue::connect(settings).await?)
 }
 
@@ -367,21 +374,13 @@ async fn all_taken(queue: &Queue) -> anyhow::Result<Vec<Bytes>> {
     for lane in queue.lanes().lanes() {
         let puller = queue.puller(lane, CLASS, Stage::Ready, &leases);
         loop {
-            let messages: Vec<PulledMessage> =
-                puller.pull(250, usize::MAX).await?.try_collect().await?;
-            if messages.is_empty() {
+            let jobs = broker::pull(&puller, 250).await?;
+            if jobs.is_empty() {
                 break;
             }
-            for message in messages {
-                let jobs = match message {
-                    PulledMessage::Job(job) => vec![job],
-                    PulledMessage::ReadyBatch(jobs) => jobs,
-                    PulledMessage::ScheduledBatch(_) => bail!("a batch came"),
-                };
-                for job in jobs {
-                    payloads.push(job.payload.clone());
-                    job.lease.settle_now().await;
-                }
+            for job in jobs {
+                payloads.push(job.payload.clone());
+                job.lease.settle_now().await;
             }
         }
     }
@@ -392,11 +391,11 @@ async fn all_taken(queue: &Queue) -> anyhow::Result<Vec<Bytes>> {
 /// Stores the only job repeatedly, each time under another id.
 async fn duplicate(url: &str) -> anyhow::Result<()> {
     let queue = Queue::connect(broker::settings(url)).await?;
-    let (lane, domain, job) = the_job(&queue).await?;
+    let (_, domain, job) = the_job(&queue).await?;
     for _ in 1..DUPLICATES {
         let id = JobId::fresh();
         let payload = job.payload.clone();
-        queue.publisher().ready(&lane, CLASS, &domain, id, payload).await?;
+        queue.publisher().ready(broker::job(id, CLASS, &domain), payload).await?;
     }
     job.lease.release().await;
     Ok(())
@@ -406,13 +405,10 @@ async fn duplicate(url: &str) -> anyhow::Result<()> {
 async fn the_job(queue: &Queue) -> anyhow::Result<(Lane, Domain, Pulled)> {
     let (leases, _) = queue.job_leases();
     let domain = "gmail.example".parse::<Domain>()?;
-    let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
-    let puller = queue.puller(&lane, CLASS, Stage::Ready, &leases);
-    let messages: Vec<PulledMessage> = puller.pull(1, usize::MAX).await?.try_collect().await?;
-    match messages.into_iter().next() {
-        Some(PulledMessage::Job(job)) => Ok((lane, domain, job)),
-        Some(PulledMessage::ReadyBatch(_) | PulledMessage::ScheduledBatch(_)) | None => {
-            bail!("no job came")
-        }
-    }
+    let lane = queue.lanes().lane(&domain, JobId::fresh());
+    let puller = queue.puller(lane, CLASS, Stage::Ready, &leases);
+    let Some(job) = broker::pull(&puller, 1).await?.pop() else {
+        bail!("no job came");
+    };
+    Ok((lane, domain, job))
 }

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
 use futures_util::future::join;
 use model::{Class, Domain, JobId};
-use queue::{JobLease, JobLeases, Lane, PulledMessage, Queue, Stage};
+use queue::{JobLease, JobLeases, Lane, Queue, Stage};
 use tests::{Books, Cluster, PATIENCE, Relay, Setup, eventually, letter, limited, submit_all};
 use tokio::time::sleep;
 
@@ -37,7 +36,7 @@ impl Worker {
     async fn connect(url: &str) -> anyhow::Result<Self> {
         let queue = Queue::connect(broker::settings(url)).await?;
         let domain = "gmail.example".parse::<Domain>()?;
-        let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
+        let lane = queue.lanes().lane(&domain, JobId::fresh());
         // The leases are not renewed, which is unnecessary for so short a time.
         let (leases, _) = queue.job_leases();
         Ok(Self { queue, leases, lane })
@@ -57,23 +56,18 @@ impl Worker {
         let publisher = self.queue.publisher();
         for number in 0..count {
             let payload = Bytes::from(number.to_string());
-            publisher.ready(&self.lane, CLASS, &domain, JobId::fresh(), payload).await?;
+            publisher.ready(broker::job(JobId::fresh(), CLASS, &domain), payload).await?;
         }
         Ok(())
     }
 
     /// The jobs that are available now, each with its payload and lease.
     async fn pull(&self) -> anyhow::Result<Vec<(Bytes, JobLease)>> {
-        let lane = &self.lane;
+        let lane = self.lane;
         let stage = Stage::Ready;
         let puller = self.queue.puller(lane, CLASS, stage, &self.leases);
-        let messages: Vec<PulledMessage> =
-            puller.pull(JOBS, usize::MAX).await?.try_collect().await?;
-        let jobs = messages.into_iter().filter_map(|message| match message {
-            PulledMessage::Job(job) => Some((job.payload, job.lease)),
-            PulledMessage::ReadyBatch(_) | PulledMessage::ScheduledBatch(_) => None,
-        });
-        Ok(jobs.collect())
+        let jobs = broker::pull(&puller, JOBS).await?;
+        Ok(jobs.into_iter().map(|job| (job.payload, job.lease)).collect())
     }
 }
 
@@ -109,7 +103,7 @@ async fn a_reopened_queue_puts_leases_in_doubt() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let url = cluster.nats_url()?;
     let (worker, ours) = Worker::with_jobs(url).await?;
-    let stream = format!("B-{}", worker.lane.key());
+    let stream = format!("B-{}", worker.lane);
     broker::make_consumer_anew(url, &stream).await?;
     worker.pull().await?;
     ensure!(ours.iter().all(|(_, lease)| lease.may_be_shared()));
@@ -123,7 +117,7 @@ async fn pulls_end_after_a_consumer_reset() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let url = cluster.nats_url()?;
     let (worker, ours) = Worker::with_jobs(url).await?;
-    let stream = format!("B-{}", worker.lane.key());
+    let stream = format!("B-{}", worker.lane);
     let forgetting = async {
         sleep(WAITING).await;
         broker::make_consumer_anew(url, &stream).await

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::StreamExt as _;
 use model::{Class, Domain, JobId};
-use queue::{PulledMessage, Puller, Queue, Settings, Stage};
+use queue::{Puller, Queue, Settings, Stage};
 use tests::{Cluster, PATIENCE, Setup};
 use tokio::time::{Instant, timeout};
 
@@ -22,14 +22,14 @@ async fn an_expired_job_lease_stays_invalid() -> anyhow::Result<()> {
     let (cluster, queue) = start(ACK_WAIT).await?;
     let class = Class::Bulk;
     let domain = "gmail.example".parse::<Domain>()?;
-    let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
+    let lane = queue.lanes().lane(&domain, JobId::fresh());
     let payload = Bytes::from_static(b"a job");
     let publisher = queue.publisher();
-    publisher.ready(&lane, class, &domain, JobId::fresh(), payload).await?;
+    publisher.ready(broker::job(JobId::fresh(), class, &domain), payload).await?;
 
     // The lease is not renewed, as in a paused process.
     let (leases, _) = queue.job_leases();
-    let puller = queue.puller(&lane, class, Stage::Ready, &leases);
+    let puller = queue.puller(lane, class, Stage::Ready, &leases);
     let lost = pull(&puller).await?;
     assert!(lost.is_valid());
     tokio::time::sleep(ACK_WAIT).await;
@@ -50,13 +50,13 @@ async fn a_late_job_lease_is_waited_for() -> anyhow::Result<()> {
     let (cluster, queue) = start(Duration::from_secs(18)).await?;
     let class = Class::Bulk;
     let domain = "gmail.example".parse::<Domain>()?;
-    let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
+    let lane = queue.lanes().lane(&domain, JobId::fresh());
     let publisher = queue.publisher();
     let payload = Bytes::from_static(b"a job");
-    publisher.ready(&lane, class, &domain, JobId::fresh(), payload).await?;
+    publisher.ready(broker::job(JobId::fresh(), class, &domain), payload).await?;
 
     let (leases, heartbeat) = queue.job_leases();
-    let lease = pull(&queue.puller(&lane, class, Stage::Ready, &leases)).await?;
+    let lease = pull(&queue.puller(lane, class, Stage::Ready, &leases)).await?;
     while lease.is_valid() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -74,14 +74,14 @@ async fn a_late_job_lease_is_waited_for() -> anyhow::Result<()> {
 async fn a_silent_stream_delays_no_other_renewal() -> anyhow::Result<()> {
     let (cluster, queue) = start(Duration::from_secs(6)).await?;
     let domain = "gmail.example".parse::<Domain>()?;
-    let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
+    let lane = queue.lanes().lane(&domain, JobId::fresh());
     let (leases, heartbeat) = queue.job_leases();
     let lease_in = async |class| {
         let publisher = queue.publisher();
         let payload = Bytes::from_static(b"a job");
-        let stored = publisher.ready(&lane, class, &domain, JobId::fresh(), payload);
+        let stored = publisher.ready(broker::job(JobId::fresh(), class, &domain), payload);
         stored.await?;
-        pull(&queue.puller(&lane, class, Stage::Ready, &leases)).await
+        pull(&queue.puller(lane, class, Stage::Ready, &leases)).await
     };
     let _silent = lease_in(Class::Bulk).await?;
     let _other = lease_in(Class::Transactional).await?;
@@ -121,9 +121,5 @@ async fn start(ack_wait: Duration) -> anyhow::Result<(Cluster, Queue)> {
 
 /// Pulls the only job, and returns its lease.
 async fn pull(puller: &Puller) -> anyhow::Result<queue::JobLease> {
-    let messages: Vec<PulledMessage> = puller.pull(1, usize::MAX).await?.try_collect().await?;
-    match messages.into_iter().next().context("no job came")? {
-        PulledMessage::Job(job) => Ok(job.lease),
-        PulledMessage::ReadyBatch(_) | PulledMessage::ScheduledBatch(_) => bail!("several came"),
-    }
+    Ok(broker::pull(puller, 1).await?.pop().context("no job came")?.lease)
 }

@@ -8,16 +8,16 @@ use crate::PROGRAM;
 #[tokio::test]
 async fn a_queue_that_all_has_created_keeps_one_lane() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start().await?;
-    assert_eq!(lanes_of(&mut cluster, "all").await?, "h0 o0");
-    assert_eq!(lanes_of(&mut cluster, "delivery").await?, "h0 o0");
+    assert_eq!(lanes_of(&mut cluster, "all").await?, "h0");
+    assert_eq!(lanes_of(&mut cluster, "delivery").await?, "h0");
     cluster.finish().await
 }
 
 #[tokio::test]
 async fn all_keeps_the_four_lanes_of_an_existing_queue() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start().await?;
-    assert_eq!(lanes_of(&mut cluster, "delivery").await?, "h0 h1 h2 h3 o0 o1");
-    assert_eq!(lanes_of(&mut cluster, "all").await?, "h0 h1 h2 h3 o0 o1");
+    assert_eq!(lanes_of(&mut cluster, "delivery").await?, "h0 h1 h2 h3");
+    assert_eq!(lanes_of(&mut cluster, "all").await?, "h0 h1 h2 h3");
     cluster.finish().await
 }
 

@@ -7,10 +7,9 @@ use anyhow::{Context as _, anyhow, bail};
 use api::v1::submit_result::Outcome;
 use api::v1::{SubmitBatchRequest, SubmitRequest};
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
 use model::{Class, JobId};
-use queue::{Pulled, PulledMessage, Puller, Queue, Settings, Stage};
+use queue::{Pulled, Puller, Queue, Settings, Stage};
 use tests::{Books, Cluster, PATIENCE, Setup, eventually, flush_all, letter, limited, provider};
 
 use crate::PROGRAM;
@@ -119,7 +118,7 @@ async fn before_a_batch(url: &str) -> anyhow::Result<Puller> {
     let stored = ["by itself", "with another", "the other"].map(|payload| {
         let job = JobId::fresh();
         let payload = Bytes::from_static(payload.as_bytes());
-        publisher.ready(lane, class, &domain, job, payload)
+        publisher.ready(broker::job(job, class, &domain), payload)
     });
     try_join_all(stored).await?;
     let (leases, _) = queue.job_leases();
@@ -130,7 +129,7 @@ async fn before_a_batch(url: &str) -> anyhow::Result<Puller> {
 
 /// Settles the next job, which is to come alone.
 async fn settle_one(puller: &Puller) -> anyhow::Result<Bytes> {
-    let PulledMessage::Job(job) = next(puller).await? else {
+    let Ok([job]) = <[Pulled; 1]>::try_from(next(puller).await?) else {
         bail!("no job came by itself");
     };
     let payload = job.payload.clone();
@@ -139,17 +138,14 @@ async fn settle_one(puller: &Puller) -> anyhow::Result<Bytes> {
 }
 
 async fn batch(puller: &Puller) -> anyhow::Result<[Pulled; 2]> {
-    let PulledMessage::ReadyBatch(jobs) = next(puller).await? else {
-        bail!("no batch came");
-    };
+    let jobs = next(puller).await?;
     let count = jobs.len();
     jobs.try_into().map_err(|_| anyhow!("a batch of {count} jobs"))
 }
 
-async fn next(puller: &Puller) -> anyhow::Result<PulledMessage> {
+async fn next(puller: &Puller) -> anyhow::Result<Vec<Pulled>> {
     eventually("something comes", PATIENCE, async || {
-        let messages: Vec<PulledMessage> = puller.pull(1, usize::MAX).await?.try_collect().await?;
-        Ok(messages.into_iter().next())
+        Ok(Some(broker::pull(puller, 1).await?).filter(|jobs| !jobs.is_empty()))
     })
     .await
 }

@@ -1,4 +1,4 @@
-//! Jobs that are due at about the same time share one schedule (ADR 18). Each job can still be
+//! Jobs that are due at about the same time share one message (ADR 18). Each job can still be
 //! found and cancelled, and is sent once and on time.
 
 use std::collections::HashSet;
@@ -7,13 +7,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use api::v1::submit_result::Outcome;
 use api::v1::{CancelRequest, SubmitBatchRequest, SubmitRequest, SubmitResponse};
-use async_nats::jetstream;
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
 use futures_util::future::{join_all, try_join_all};
 use jiff::{SignedDuration, Timestamp};
 use model::{ByteSize, Class, Clock as _, Domain, JobId, SystemClock};
-use queue::{Batching, Publisher, PulledMessage, Puller, Queue, Stage};
+use queue::{Batching, Cause, Queue, Stage};
 use rustix::process::Signal;
 use tests::{Books, Cluster, PATIENCE, Setup, eventually, letter};
 
@@ -29,13 +27,12 @@ const LATE: SignedDuration = SignedDuration::from_secs(30);
 /// How long a cancellation may take.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 const DOMAIN: &str = "gmail.example";
-/// The maximum lists in one response.
-const PAGE: usize = 500;
+/// The most tickets in one response.
+const PAGE: usize = 256;
 const BATCHES: u32 = 1100;
 /// Jobs that go into one batch.
 const TOGETHER: usize = 200;
-/// Longer than the acknowledgement timeout, and shorter than the search for a batch whose outcome
-/// is unknown.
+/// Longer than the acknowledgement timeout, and shorter than all retries.
 const UNACKNOWLEDGED: Duration = Duration::from_secs(8);
 
 /// The storage limit of a server that the test fills.
@@ -46,8 +43,8 @@ const MAX_JOBS_PER_BATCH: usize = 64;
 const LARGE: usize = 4000;
 /// The time that a server needs to store what it was sent.
 const STORED: Duration = Duration::from_secs(2);
-/// Longer than every timeout, including the search for an unacknowledged batch.
-const AWAY: Duration = Duration::from_secs(20);
+/// Longer than every timeout, including those of the retries.
+const AWAY: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn batched_jobs_are_sent_once_and_on_time() -> anyhow::Result<()> {
@@ -106,8 +103,6 @@ async fn one_job_of_a_batch_can_be_cancelled() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-/// A redelivered job finds its schedule in a batch. A redelivered batch is marked as such, so that
-/// the worker checks each of its jobs.
 #[tokio::test]
 async fn each_job_of_a_batch_is_found_and_comes_once() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
@@ -116,64 +111,41 @@ async fn each_job_of_a_batch_is_found_and_comes_once() -> anyhow::Result<()> {
     let publisher = queue.publisher();
     let domain = DOMAIN.parse::<Domain>()?;
     let class = Class::Bulk;
-    let at = after(SignedDuration::from_secs(20))?;
+    let at = after(AHEAD)?;
     let given: Vec<(JobId, Bytes)> = (0..MESSAGES)
         .map(|number| (JobId::fresh(), Bytes::from(format!("job {number}"))))
         .collect();
     // The first jobs do not wait for others, and get their own schedules.
     let schedule = |(job, payload): &(JobId, Bytes)| {
-        publisher.schedule(class, &domain, *job, at, payload.clone(), Batching::Allowed)
+        publisher.wait(
+            broker::job(*job, class, &domain),
+            Cause::Time,
+            at,
+            payload.clone(),
+            Batching::Allowed,
+        )
     };
     try_join_all(given.iter().map(schedule)).await?;
     for (job, payload) in &given {
-        let found = publisher.pending_schedule(class, &domain, *job).await?;
+        let found = publisher.find_waiting(broker::job(*job, class, &domain)).await?;
         let found = found.map(|pending| pending.payload);
         assert_eq!(found.as_ref(), Some(payload), "{job}");
     }
-    let unknown = publisher.pending_schedule(class, &domain, JobId::fresh()).await?;
+    let unknown = publisher.find_waiting(broker::job(JobId::fresh(), class, &domain)).await?;
     assert!(unknown.is_none(), "{unknown:?}");
 
-    let (leases, _) = queue.job_leases();
-    let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
-    let puller = queue.puller(&lane, class, Stage::Deferred, &leases);
-    let mut came = HashSet::new();
-    let mut repeated = 0;
-    let mut is_repeated = false;
-    // The last pull brings nothing.
-    loop {
-        let pulled: Vec<PulledMessage> = puller.pull(250, usize::MAX).await?.try_collect().await?;
-        if pulled.is_empty() && !came.is_empty() {
-            break;
-        }
-        for message in pulled {
-            let jobs = match message {
-                PulledMessage::Job(job) => vec![job],
-                PulledMessage::ReadyBatch(jobs) => jobs,
-                PulledMessage::ScheduledBatch(batch) => {
-                    if !std::mem::replace(&mut is_repeated, true) {
-                        repeat_a_batch(&url).await?;
-                    }
-                    publisher.unpack(batch).await?
-                }
-            };
-            for job in jobs {
-                if job.redelivered {
-                    repeated += 1;
-                } else {
-                    assert!(came.insert(job.payload.clone()), "{:?} twice", job.payload);
-                }
-                job.lease.settle_now().await;
-            }
-        }
-    }
-    assert_eq!(came.len(), MESSAGES);
-    assert!(repeated > 1, "a batch came twice, and {repeated} jobs say so");
-    leases.flush().await;
+    let mut came = Vec::new();
+    eventually("all jobs come", PATIENCE, async || {
+        came.extend(due_payloads(&queue).await?);
+        Ok((came.len() >= MESSAGES).then_some(()))
+    })
+    .await?;
+    assert_eq!((came.len(), HashSet::<String>::from_iter(came).len()), (MESSAGES, MESSAGES));
     drained(&url).await?;
     cluster.finish().await
 }
 
-/// More lists than one request answers are read page by page.
+/// More tickets than one request answers are read page by page.
 #[tokio::test]
 async fn one_of_a_thousand_batches_is_found() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
@@ -191,20 +163,20 @@ async fn one_of_a_thousand_batches_is_found() -> anyhow::Result<()> {
     let schedule = |(job, at): &(JobId, Timestamp)| {
         let payload = job.to_string().into();
         let sharing = Batching::Allowed;
-        publisher.schedule(Class::Bulk, &domain, *job, *at, payload, sharing)
+        publisher.wait(broker::job(*job, Class::Bulk, &domain), Cause::Time, *at, payload, sharing)
     };
     try_join_all(given.iter().map(schedule)).await?;
-    let lists = shared(cluster.nats_url()?).await?;
-    assert!(lists.len() > PAGE, "only {} lists", lists.len());
+    let waitlists = subjects(cluster.nats_url()?, "dw.").await?.len();
+    assert!(waitlists > PAGE, "only {waitlists} waitlists");
     for (job, _) in &given {
-        let found = publisher.pending_schedule(Class::Bulk, &domain, *job).await?;
+        let found = publisher.find_waiting(broker::job(*job, Class::Bulk, &domain)).await?;
         let found = found.map(|pending| pending.payload);
         assert_eq!(found, Some(Bytes::from(job.to_string())));
     }
     cluster.finish().await
 }
 
-/// The queue is paused until storing a batch times out. The batch is stored late and is found, so
+/// The queue is paused until storing a batch times out. The batch is stored late and is deduplicated, so
 /// no job is scheduled twice.
 #[tokio::test]
 async fn a_late_batch_is_not_stored_again() -> anyhow::Result<()> {
@@ -218,12 +190,12 @@ async fn a_late_batch_is_not_stored_again() -> anyhow::Result<()> {
     let schedule = |job: JobId| {
         let payload = job.to_string().into();
         let sharing = Batching::Allowed;
-        publisher.schedule(Class::Bulk, &domain, job, at, payload, sharing)
+        publisher.wait(broker::job(job, Class::Bulk, &domain), Cause::Time, at, payload, sharing)
     };
     let jobs = || (0..TOGETHER).map(|_| JobId::fresh());
     // From the second batch on they wait for each other.
     try_join_all(jobs().map(schedule)).await?;
-    let before = shared(&url).await?.len();
+    let before = subjects(&url, "ds.").await?.len();
     let server = cluster.stack()?.nats()[0].child();
     server.signal(Signal::STOP)?;
     let late: Vec<JobId> = jobs().collect();
@@ -234,7 +206,7 @@ async fn a_late_batch_is_not_stored_again() -> anyhow::Result<()> {
     };
     tokio::try_join!(async { Ok(stored.await?) }, standing)?;
 
-    let batches = shared(&url).await?.len();
+    let batches = subjects(&url, "ds.").await?.len();
     assert!(batches > before, "nothing was stored too late");
     for job in late {
         let own = subjects(&url, &job.to_string()).await?.len();
@@ -258,7 +230,7 @@ async fn a_batch_survives_a_lost_acknowledgement() -> anyhow::Result<()> {
     let schedule = |job: &JobId| {
         let payload = job.to_string().into();
         let sharing = Batching::Allowed;
-        publisher.schedule(Class::Bulk, &domain, *job, at, payload, sharing)
+        publisher.wait(broker::job(*job, Class::Bulk, &domain), Cause::Time, at, payload, sharing)
     };
     let mut jobs: Vec<JobId> = (0..2 * TOGETHER).map(|_| JobId::fresh()).collect();
     let (answered, unanswered) = jobs.split_at(TOGETHER);
@@ -275,11 +247,8 @@ async fn a_batch_survives_a_lost_acknowledgement() -> anyhow::Result<()> {
     let (answers, ()) = tokio::join!(storing, losing);
     assert!(answers.iter().any(Result::is_err), "all was answered");
 
-    let (leases, _) = queue.job_leases();
-    let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
-    let puller = queue.puller(&lane, Class::Bulk, Stage::Deferred, &leases);
     eventually("all jobs come", PATIENCE, async || {
-        let came = payloads(&puller, &publisher).await?;
+        let came = due_payloads(&queue).await?;
         jobs.retain(|id| !came.contains(&id.to_string()));
         Ok(jobs.is_empty().then_some(()))
     })
@@ -288,8 +257,8 @@ async fn a_batch_survives_a_lost_acknowledgement() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-/// A server whose storage fills in the middle of a batch stores the first part, and does not
-/// answer. Then space is freed.
+/// A server whose storage fills in the middle of a batch stores the first part, but not its ticket. Then space is
+/// freed.
 #[tokio::test]
 async fn a_partial_batch_does_not_count_as_stored() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).with_cluster_lanes().storing_at_most(ByteSize(STORE));
@@ -306,7 +275,13 @@ async fn a_partial_batch_does_not_count_as_stored() -> anyhow::Result<()> {
     let jobs: Vec<JobId> = (0..TOGETHER).map(|_| JobId::fresh()).collect();
     let schedule = |job: &JobId| {
         let payload = format!("{:>LARGE$}", job.to_string()).into();
-        publisher.schedule(Class::Bulk, &domain, *job, at, payload, Batching::Allowed)
+        publisher.wait(
+            broker::job(*job, Class::Bulk, &domain),
+            Cause::Time,
+            at,
+            payload,
+            Batching::Allowed,
+        )
     };
     broker::fill(&url).await?;
     // Room for some of the batches.
@@ -325,41 +300,39 @@ async fn a_partial_batch_does_not_count_as_stored() -> anyhow::Result<()> {
     assert!((1..=TOGETHER / MAX_JOBS_PER_BATCH).contains(&standing), "{standing} batches stand");
     let stored = jobs.iter().zip(answers).filter(|(_, answer)| answer.is_ok());
     let mut stored: Vec<String> = stored.map(|(job, _)| job.to_string()).collect();
-    assert!(stored.len() > TOGETHER / 2, "{} are stored", stored.len());
+    assert!(stored.len() < TOGETHER, "the storage was not full");
 
-    let (leases, _) = queue.job_leases();
-    let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
-    let puller = queue.puller(&lane, Class::Bulk, Stage::Deferred, &leases);
-    eventually("all that is stored comes", PATIENCE, async || {
-        let came = payloads(&puller, &publisher).await?;
+    let mut came = Vec::new();
+    eventually("all that is confirmed comes", PATIENCE, async || {
+        came.extend(due_payloads(&queue).await?);
         stored.retain(|id| !came.contains(id));
         Ok(stored.is_empty().then_some(()))
     })
     .await
     .with_context(|| format!("{} are lost", stored.len()))?;
+    // The first part was not confirmed. Its ticket is missing, unless ingest has replaced it already.
+    publisher.replace_lost_tickets().await?;
+    eventually("the first part comes", PATIENCE, async || {
+        came.extend(due_payloads(&queue).await?);
+        Ok(subjects(&url, "ds.").await?.is_empty().then_some(()))
+    })
+    .await?;
+    assert!(came.len() >= MAX_JOBS_PER_BATCH, "{} came", came.len());
     cluster.finish().await
 }
 
-/// The payloads of one pull, trimmed.
-async fn payloads(puller: &Puller, publisher: &Publisher) -> anyhow::Result<HashSet<String>> {
-    let pulled: Vec<PulledMessage> = puller.pull(250, usize::MAX).await?.try_collect().await?;
-    let mut payloads = HashSet::new();
-    for message in pulled {
-        let jobs = match message {
-            PulledMessage::Job(job) => vec![job],
-            PulledMessage::ReadyBatch(jobs) => jobs,
-            PulledMessage::ScheduledBatch(batch) => publisher.unpack(batch).await?,
-        };
-        for job in jobs {
-            payloads.insert(str::from_utf8(&job.payload)?.trim().to_owned());
-        }
+/// Promotes the jobs whose time has come, settles those of one pull, and returns their payloads, trimmed.
+async fn due_payloads(queue: &Queue) -> anyhow::Result<Vec<String>> {
+    let lane = queue.lanes().lane(&DOMAIN.parse()?, JobId::fresh());
+    broker::promote_all(&mut queue.publisher().waitlists(lane, Class::Bulk)).await?;
+    let (leases, _) = queue.job_leases();
+    let puller = queue.puller(lane, Class::Bulk, Stage::Waiting, &leases);
+    let mut payloads = Vec::new();
+    for job in broker::pull(&puller, 250).await? {
+        payloads.push(str::from_utf8(&job.payload)?.trim().to_owned());
+        job.lease.settle_now().await;
     }
     Ok(payloads)
-}
-
-/// The lists of jobs that share a schedule.
-async fn shared(url: &str) -> anyhow::Result<Vec<String>> {
-    subjects(url, "dl.").await
 }
 
 /// The subjects that contain `part`, in the streams of deferred jobs.
@@ -367,34 +340,6 @@ async fn subjects(url: &str, part: &str) -> anyhow::Result<Vec<String>> {
     let mut found = broker::subjects(url).await?;
     found.retain(|subject| subject.contains(part));
     Ok(found)
-}
-
-/// Puts one of the batches that are due into its stream once more, as if it had not been settled.
-async fn repeat_a_batch(url: &str) -> anyhow::Result<()> {
-    let client = async_nats::connect(url).await.context("connect to NATS")?;
-    let context = jetstream::new(client);
-    for (name, info) in broker::streams(url).await? {
-        let stream = context.get_stream(&name).await.context("find the stream")?;
-        if !name.starts_with("DB-") {
-            continue;
-        }
-        for sequence in info.state.first_sequence..=info.state.last_sequence {
-            let Ok(message) = stream.get_raw_message(sequence).await else {
-                continue;
-            };
-            let is_due = message.subject.starts_with("dr.");
-            let Some(batch) = message.headers.get("Postrider-Scheduled-Batch").filter(|_| is_due)
-            else {
-                continue;
-            };
-            let mut headers = async_nats::HeaderMap::new();
-            headers.insert("Postrider-Scheduled-Batch", batch.clone());
-            let stored = context.publish_with_headers(message.subject, headers, message.payload);
-            stored.await?.await?;
-            return Ok(());
-        }
-    }
-    bail!("no batch is due")
 }
 
 /// Submits all messages in one call, to be sent at `at`.

@@ -88,11 +88,10 @@ async fn a_deferred_recipient_gets_the_body_after_a_restart() -> anyhow::Result<
     let class = Class::Transactional;
     let to: Domain = "busy.example".parse()?;
     let job: JobId = sent.recipients[0].job_id.parse()?;
-    let schedule = publisher.pending_schedule(class, &to, job).await?;
+    let schedule = publisher.find_waiting(broker::job(job, class, &to)).await?;
     let duplicate = schedule.context("the job is not scheduled")?.payload;
     assert!(duplicate.len() < 1024, "the job has {} bytes", duplicate.len());
-    let now = SystemClock.now();
-    publisher.hasten(class, &to, job, now, Instant::now()).await?;
+    publisher.wake(broker::job(job, class, &to), Instant::now()).await?;
     cluster.stack()?.start_worker("worker-2")?;
     drained(cluster.nats_url()?).await?;
     assert_eq!(arrived(&cluster)?, vec![sha256(&content); READERS]);
@@ -100,8 +99,7 @@ async fn a_deferred_recipient_gets_the_body_after_a_restart() -> anyhow::Result<
 
     // A duplicate finds neither the body nor a completion record in Redis.
     stop_worker_and_wipe_redis(&mut cluster, "worker-2").await?;
-    let lane = queue.lanes().lane(&to, job);
-    publisher.ready(lane, class, &to, JobId::fresh(), duplicate).await?;
+    publisher.ready(broker::job(JobId::fresh(), class, &to), duplicate).await?;
     cluster.stack()?.start_worker("worker-3")?;
     drained(cluster.nats_url()?).await?;
     assert_eq!(arrived(&cluster)?.len(), READERS);
@@ -166,7 +164,7 @@ fn setup(bytes: u64) -> Setup {
 }
 
 async fn connect(cluster: &Cluster) -> anyhow::Result<Queue> {
-    let settings = Settings { hashed_lanes: 1, ..broker::settings(cluster.nats_url()?) };
+    let settings = Settings { lanes: 1, ..broker::settings(cluster.nats_url()?) };
     Ok(Queue::connect(settings).await?)
 }
 

@@ -1,7 +1,7 @@
 //! The first process creates the streams. A later start applies only changes of the configuration.
 
 use postrider::local::Service;
-use tests::{Api, Books, PATIENCE, Setup, letter, own_lanes};
+use tests::{Api, Books, PATIENCE, Setup, letter};
 
 use crate::PROGRAM;
 use crate::support::broker;
@@ -40,7 +40,7 @@ async fn services_start_together_on_an_empty_queue() -> anyhow::Result<()> {
 async fn changed_settings_reach_the_streams() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.event_bytes = "64MiB".into();
-        config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 2)];
+        config.nats.spread_domains = vec!["gmail.example".into()];
     });
     let mut cluster = setup.start_with(0).await?;
     assert_eq!(event_bytes(cluster.nats_url()?).await?, 64 << 20);

@@ -1,6 +1,7 @@
 //! Inspects and changes JetStream directly, bypassing Postrider.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -9,8 +10,10 @@ use async_nats::jetstream::consumer::{FromConsumer as _, PullConsumer, pull};
 use async_nats::jetstream::stream::{Config, Info};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use model::ByteSize;
-use queue::{Settings, SyncPolicy};
+use model::{ByteSize, Class, Domain, JobId, Tenant};
+use queue::{
+    Cause, Demand, JobRef, Pulled, Puller, Settings, SyncPolicy, WaitlistReader, Waitlists,
+};
 
 /// A stream that does not belong to Postrider.
 const FOREIGN: &str = "FOREIGN";
@@ -24,13 +27,33 @@ pub(crate) fn settings(url: &str) -> Settings {
         sync: SyncPolicy::AllowLazy,
         ordered_disks: false,
         replicas: 1,
-        hashed_lanes: 4,
-        own_lanes: vec![],
+        lanes: 4,
+        spread_domains: vec![],
         event_bytes: ByteSize(1 << 30),
         event_age: Duration::from_secs(3600),
         body_age: Duration::from_secs(3600),
         ack_wait: Duration::from_secs(30),
     }
+}
+
+/// A job of the first tenant.
+pub(crate) fn job(id: JobId, class: Class, to: &Domain) -> JobRef<'_> {
+    static ACME: LazyLock<Tenant> = LazyLock::new(|| "acme".parse().unwrap());
+    JobRef { id, tenant: &ACME, class, to }
+}
+
+/// The jobs of one pull of up to this many `messages`.
+pub(crate) async fn pull(puller: &Puller, messages: usize) -> anyhow::Result<Vec<Pulled>> {
+    Ok(puller.pull(messages, usize::MAX).await?.try_concat().await?)
+}
+
+/// Promotes the jobs of all waitlists that are listed now, as a worker with a large window would.
+pub(crate) async fn promote_all(waitlists: &mut Waitlists) -> anyhow::Result<()> {
+    let demand = Demand { cause: Cause::Time, bytes: 100, min_job_bytes: 1 };
+    for mut reader in waitlists.list().await?.into_iter().map(WaitlistReader::new) {
+        while !waitlists.promote(&mut reader, demand).await?.is_finished {}
+    }
+    Ok(())
 }
 
 /// All streams, by name.
@@ -60,7 +83,7 @@ pub(crate) async fn ready_jobs(url: &str, name: &str) -> anyhow::Result<u64> {
         let Ok(message) = stream.get_raw_message(sequence).await else {
             continue;
         };
-        let batch = message.headers.get("Postrider-Ready-Batch");
+        let batch = message.headers.get("Postrider-Batch");
         jobs += batch.map_or(Ok(1), |jobs| jobs.as_str().parse::<u64>())?;
     }
     Ok(jobs)

@@ -4,7 +4,6 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use queue::Lane;
 use serde_json::Value;
 
 use super::Cluster;
@@ -12,18 +11,15 @@ use crate::eventually;
 
 impl Cluster {
     /// Waits until `workers` have divided the lanes: each lane has one worker or, with more workers
-    /// than hashed or overflow lanes, each worker has one of these.
+    /// than lanes, each worker has one.
     pub async fn shared_out(
         &self,
         workers: &[impl AsRef<str> + Debug],
         patience: Duration,
     ) -> anyhow::Result<()> {
         let what = format!("{workers:?} share out the lanes");
-        let (own, shared): (Vec<&Lane>, Vec<&Lane>) =
-            self.lanes.lanes().partition(|lane| lane.owner().is_some());
-        let overflow = shared.iter().filter(|lane| lane.is_overflow()).count();
-        let hashed = shared.len() - overflow;
-        let pulled = hashed.max(workers.len()) + overflow.max(workers.len()) + own.len();
+        let lanes = self.lanes.lanes().count();
+        let pulled = lanes.max(workers.len());
         eventually(&what, patience, async || {
             let mut all = Vec::new();
             for worker in workers {
@@ -37,7 +33,7 @@ impl Cluster {
             let is_shared_out = all.len() == pulled;
             all.sort();
             all.dedup();
-            Ok((is_shared_out && all.len() == shared.len() + own.len()).then_some(()))
+            Ok((is_shared_out && all.len() == lanes).then_some(()))
         })
         .await
     }

@@ -2,7 +2,7 @@
 
 use delivery::config::RawProviderLimits;
 use mailsim::config::{Policy, RawDownWindow, RawMx, RawProvider, Tls};
-use postrider::config::{RawConfig, RawOwnLanes};
+use postrider::config::RawConfig;
 
 /// Providers as the demo has them, and one that takes no mail at all.
 ///
@@ -54,13 +54,4 @@ pub fn limited(name: &str, rate: u32) -> delivery::config::RawProvider {
 pub fn odd_provider(name: &str, tls: Tls, manners: &str) -> RawProvider {
     let manners = manners.split("; ").filter(|manner| !manner.is_empty());
     RawProvider { tls, manners: manners.map(str::to_owned).collect(), ..provider(name) }
-}
-
-/// Settings that give a provider `lanes` lanes of its own.
-pub fn own_lanes(name: &str, domains: &[&str], lanes: u32) -> RawOwnLanes {
-    RawOwnLanes {
-        name: name.into(),
-        domains: domains.iter().map(ToString::to_string).collect(),
-        lanes,
-    }
 }

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::JobId;
 
 /// The jobs of a backlog that the guard holds. Jobs that were attempted, or have a `send_at`, are never among them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Hold {
     /// Only jobs that were accepted after this time.
     pub after: Timestamp,
@@ -27,7 +27,7 @@ pub struct Hold {
 pub struct Cohort(pub u64);
 
 /// Some of the cohorts of a backlog.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Cohorts {
     /// These.
     Only(BTreeSet<Cohort>),

@@ -162,12 +162,6 @@ impl SourcePlan {
         let pool = self.pools.get(pool);
         pool.is_some_and(|pool| pool.tenants.contains(tenant))
     }
-
-    /// Whether all mail for a provider leaves from the same sources.
-    pub fn has_one_pool(&self) -> bool {
-        let is_optional = |pool: &Pool| !pool.tenants.is_empty() || pool.fallback.is_some();
-        self.rules.is_empty() && !self.pools.values().any(is_optional)
-    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ mod acks;
 pub(crate) mod consumer;
 pub(crate) mod job_lease;
 pub(crate) mod job_leases;
+mod jobs_per_message;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,22 +14,21 @@ use async_nats::jetstream;
 use async_nats::jetstream::consumer::pull;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
-use model::{Class, JobId, Timestamp};
+use model::{Class, JobId, Tenant, Timestamp};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 
 use self::acks::{Delivery, PulledStream};
 use self::consumer::WORKERS;
-use super::publish::jobs_per_message::JobsPerMessage;
-use super::publish::ready_batch::{self, Requeuer};
-use super::publish::tickets::{RECALLED, waitlist_in};
-use super::publish::{REPEATED, scheduled_batch};
+use self::jobs_per_message::JobsPerMessage;
+use super::batch;
+use super::publish::REPEATED;
+use super::publish::ready::Requeuer;
+use super::waiting::message::{FIRST_TURN, promoted_for};
 use crate::nats::connection::Connection;
 use crate::nats::pull_request::PullRequest;
 use crate::nats::time::timestamp;
-use crate::{
-    JobLease, JobLeases, Lane, Publisher, QueueError, Recall, ScheduledBatch, Settings, Stage,
-};
+use crate::{Cause, JobLease, JobLeases, Lane, Publisher, QueueError, Settings, Stage};
 
 /// The size limit of one pull.
 const BATCH_BYTES: usize = 8 << 20;
@@ -39,17 +39,6 @@ const MESSAGE_OVERHEAD: usize = 4 << 10;
 const RECONNECT_GRACE: Duration = Duration::from_millis(100);
 /// The time from the signal of a new connection until the client's state shows it.
 const STATE_DELAY: Duration = Duration::from_millis(100);
-
-/// A NATS message that was pulled: a job, or several.
-#[derive(Debug)]
-pub enum PulledMessage {
-    /// A job.
-    Job(Pulled),
-    /// Jobs that share a message (ADR 18).
-    ReadyBatch(Vec<Pulled>),
-    /// Jobs that became due together. See [`Publisher::unpack`](crate::Publisher::unpack).
-    ScheduledBatch(ScheduledBatch),
-}
 
 /// A job as it came from the queue.
 #[derive(Debug)]
@@ -63,12 +52,12 @@ pub struct Pulled {
     pub may_be_shared: bool,
     /// When nats-server stored the job, by its own clock.
     pub stored_at: Timestamp,
-    /// Whether the job came from a ready or a deferred stream.
+    /// The stream that it came from.
     pub stage: Stage,
-    /// Whether it came through an overflow lane: a repeated call may have put the same job into its domain's lane.
-    pub overflowed: bool,
-    /// Set if it was recalled from a waitlist.
-    pub recall: Option<Recall>,
+    /// Whether it has waited only for its first turn, so that no worker has had it.
+    pub is_first_turn: bool,
+    /// Its tenant and the [`Demand::cause`](crate::Demand::cause) of its promotion, if it has just waited.
+    pub promoted_for: Option<(Tenant, Cause)>,
     /// Its lease.
     pub lease: JobLease,
 }
@@ -76,13 +65,13 @@ pub struct Pulled {
 impl Pulled {
     /// Splits a batch into jobs, each with its own lease. Copies the payloads, so that a slow job
     /// does not keep the whole batch in memory.
-    pub(crate) fn share(self, jobs: &[(JobId, Bytes)], requeuer: Requeuer) -> Vec<Self> {
+    fn share(self, jobs: &[(JobId, Bytes)], requeuer: Requeuer) -> Vec<Self> {
         let own = jobs.iter().map(|(_, job)| Bytes::copy_from_slice(job));
         let jobs = self.lease.share(own.collect(), requeuer).into_iter();
         let jobs = jobs.map(|(payload, lease)| Self {
             payload,
             lease,
-            recall: self.recall.clone(),
+            promoted_for: self.promoted_for.clone(),
             ..self
         });
         jobs.collect()
@@ -99,8 +88,6 @@ pub struct Puller {
     /// The last connection over which the consumer was found.
     checked_connection: Mutex<Connection>,
     stream: Arc<PulledStream>,
-    lane: Lane,
-    class: Class,
     stage: Stage,
     leases: JobLeases,
     /// Changes with each new connection.
@@ -115,7 +102,7 @@ impl Puller {
     /// A puller for the stream of `lane`, `class` and `stage`. Sends no request yet.
     pub(crate) fn new(
         publisher: Publisher,
-        lane: &Lane,
+        lane: Lane,
         class: Class,
         stage: Stage,
         leases: JobLeases,
@@ -123,19 +110,17 @@ impl Puller {
         settings: &Settings,
     ) -> Self {
         let stream = lane.stream(class, stage);
-        let jobs = lane.jobs(class, stage);
+        let jobs = lane.ready_jobs(class, stage);
         Self {
             publisher: Arc::new(publisher),
             consumer: consumer::config(&jobs, stage, settings),
             checked_connection: Mutex::default(),
             stream: leases.stream(&stream),
-            lane: lane.clone(),
-            class,
             stage,
             leases,
             reconnects,
             last_delivery: AtomicU64::default(),
-            jobs_per_message: JobsPerMessage::of(ready_batch::MAX_JOBS),
+            jobs_per_message: JobsPerMessage::of(batch::MAX_JOBS),
         }
     }
 
@@ -171,14 +156,16 @@ impl Puller {
         self.jobs_per_message.messages(jobs)
     }
 
-    /// Pulls up to `limit` messages with up to `bytes` bytes together, at least the size of one message and at most
-    /// 8 MiB. Ends after that many messages, or after two seconds. A job has no lease before it is read, so do not
-    /// ask for more than there is room for.
+    /// Yields the jobs of each message. Pulls up to `limit` messages with up to `bytes` bytes together, at least the
+    /// size of one message and at most 8 MiB.
+    ///
+    /// Ends after that many messages, or after two seconds. A job has no lease before it is read, so do not ask for more
+    /// than there is room for.
     pub async fn pull(
         &self,
         limit: usize,
         bytes: usize,
-    ) -> Result<impl Stream<Item = Result<PulledMessage, QueueError>> + '_, QueueError> {
+    ) -> Result<impl Stream<Item = Result<Vec<Pulled>, QueueError>> + '_, QueueError> {
         let connection = self.connection().await?;
         let began = Instant::now();
         let client = self.publisher.jetstream.client();
@@ -248,7 +235,7 @@ impl Puller {
         message: async_nats::Message,
         connection: Connection,
         began: Instant,
-    ) -> Result<Option<PulledMessage>, QueueError> {
+    ) -> Result<Option<Vec<Pulled>>, QueueError> {
         let context = self.publisher.jetstream.clone();
         let message = jetstream::Message { message, context };
         let info = message.info().map_err(QueueError::from_request)?;
@@ -270,44 +257,23 @@ impl Puller {
         };
         let headers = message.headers.as_ref();
         let is_repeated = headers.is_some_and(|headers| headers.get(REPEATED).is_some());
-        let waitlist = headers.and_then(|headers| waitlist_in(headers, RECALLED));
         let pulled = Pulled {
             payload: message.payload.clone(),
             redelivered: delivered > 1 || is_repeated,
             may_be_shared: is_repeated || self.leases.may_have_delivered(stored_at),
             stored_at,
             stage: self.stage,
-            overflowed: self.lane.is_overflow(),
-            recall: waitlist.map(|waitlist| Recall { stream: self.stream().into(), waitlist }),
+            is_first_turn: headers.is_some_and(|headers| headers.get(FIRST_TURN).is_some()),
+            promoted_for: headers.and_then(promoted_for),
             lease,
         };
-        Ok(Some(self.contents(&message, pulled)))
-    }
-
-    /// Decodes a message as a scheduled batch, a ready batch or a single job.
-    fn contents(&self, message: &async_nats::Message, pulled: Pulled) -> PulledMessage {
-        let headers = message.headers.as_ref();
-        let payload = &message.payload;
-        let requeuer = || Requeuer {
-            publisher: Arc::clone(&self.publisher),
-            subject: message.subject.to_string(),
-        };
-        if let Some((index_subject, jobs)) = scheduled_batch::jobs(headers, payload) {
-            self.jobs_per_message.record(jobs.len());
-            return PulledMessage::ScheduledBatch(ScheduledBatch {
-                index_subject,
-                lane: self.lane.clone(),
-                class: self.class,
-                jobs,
-                message: pulled,
-                requeuer: requeuer(),
-            });
-        }
-        let Some(jobs) = ready_batch::jobs(headers, payload) else {
+        let Some(jobs) = headers.and_then(|headers| batch::decode(headers, &message.payload))
+        else {
             self.jobs_per_message.record(1);
-            return PulledMessage::Job(pulled);
+            return Ok(Some(vec![pulled]));
         };
         self.jobs_per_message.record(jobs.len());
-        PulledMessage::ReadyBatch(pulled.share(&jobs, requeuer()))
+        let publisher = Arc::clone(&self.publisher);
+        Ok(Some(pulled.share(&jobs, Requeuer { publisher, subject: message.subject.to_string() })))
     }
 }

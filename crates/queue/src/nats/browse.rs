@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use async_nats::jetstream::stream::{LastRawMessageErrorKind, Stream};
 use async_nats::jetstream::{self, message::StreamMessage};
 use async_nats::{Message, StatusCode};
 use futures_util::StreamExt as _;
@@ -74,6 +75,18 @@ pub(crate) async fn read_page(
         read.extend(stored(answer));
     }
     Ok((read, remaining))
+}
+
+/// The last message of a subject, if it has one. The leader answers, so the result is current.
+pub(crate) async fn last(
+    stream: &Stream<()>,
+    subject: &str,
+) -> Result<Option<StreamMessage>, QueueError> {
+    match stream.get_last_raw_message_by_subject(subject).await {
+        Ok(message) => Ok(Some(message)),
+        Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => Ok(None),
+        Err(error) => Err(QueueError::from_request(error)),
+    }
 }
 
 /// Extracts the stored message from an answer. Its `time` is not filled in.

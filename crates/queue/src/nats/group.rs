@@ -22,6 +22,20 @@ pub(crate) enum Committed {
     Unknown,
 }
 
+impl Committed {
+    /// The result for each item, from those for the `messages`. Each message has the items at these positions.
+    pub(crate) fn by_item(
+        messages: &[Vec<usize>],
+        results: impl IntoIterator<Item = Self>,
+    ) -> Vec<Self> {
+        let mut by_item = vec![Self::Unknown; messages.iter().map(Vec::len).sum()];
+        for (positions, result) in messages.iter().zip(results) {
+            positions.iter().for_each(|position| by_item[*position] = result);
+        }
+        by_item
+    }
+}
+
 /// An item of a group commit.
 pub(crate) trait Item: Clone {
     /// The size that the item adds to a batch.

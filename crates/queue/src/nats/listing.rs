@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::QueueError;
 
-/// The number of messages on each subject, and the last sequence at that moment.
+/// The number of messages on each subject, and the state of the stream a moment earlier.
 #[derive(Deserialize)]
 pub(crate) struct Listing {
     pub(crate) last_seq: u64,

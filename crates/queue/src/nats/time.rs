@@ -1,8 +1,8 @@
 //! Corrects the clock of this machine with the time of the nats-server.
 //!
-//! Schedules fire by the nats-server's clock, and the lifetime of a message begins on one machine and ends on
-//! another. A worker whose clock is two hours fast would expire mail without an attempt. A slow clock would retry
-//! deferred mail at once. All processes can ask for the time of the queue, so all use it.
+//! The lifetime of a message begins on one machine and ends on another. A worker whose clock is two hours fast would
+//! expire mail without an attempt. A slow clock would retry deferred mail at once. All processes can ask for the time of
+//! the queue, so all use it.
 
 use std::time::Duration;
 

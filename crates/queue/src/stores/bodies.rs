@@ -23,7 +23,7 @@ use model::{ByteSize, Clock as _, MessageId, SystemClock, Tenant, Timestamp, day
 use self::ends::Unrecorded;
 pub(crate) use self::share::Shares;
 use super::streams::BODY_GRACE;
-use crate::jobs::publish::schedules::last;
+use crate::nats::browse::last;
 use crate::nats::commit::{self, Entry};
 use crate::{QueueError, Settings};
 

@@ -14,7 +14,7 @@ use async_nats::jetstream::{
     kv::{self, Operation, Store},
 };
 use futures_util::StreamExt as _;
-use model::{Class, Domain, Job, JobId, MessageId, Tenant, Timestamp};
+use model::{Job, JobId, MessageId, Tenant};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::streams::CANCELLED;
 use crate::nats::recreated::{creation_time, recreated};
 use crate::nats::timeout::with_timeout;
-use crate::{Publisher, QueueError};
+use crate::{JobRef, Publisher, QueueError};
 
 /// The delay before a watch restarts.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -60,19 +60,11 @@ impl Canceller {
         self.put(job_key(tenant, JobId::from_bytes(*id.as_bytes()))).await
     }
 
-    /// Stores the cancellation of `job`, and makes the job due if it was waiting at `since`. If you cancel many jobs,
+    /// Stores the cancellation of `job`, and wakes the job if it was waiting at `since`. If you cancel many jobs,
     /// use the same `since` for all, so that the waiting jobs are searched only once.
-    pub async fn cancel_job(
-        &self,
-        tenant: &Tenant,
-        class: Class,
-        to: &Domain,
-        job: JobId,
-        since: Instant,
-    ) -> Result<(), QueueError> {
-        self.put(job_key(tenant, job)).await?;
-        let at_once = Timestamp::UNIX_EPOCH;
-        self.publisher.hasten(class, to, job, at_once, since).await
+    pub async fn cancel_job(&self, job: JobRef<'_>, since: Instant) -> Result<(), QueueError> {
+        self.put(job_key(job.tenant, job.id)).await?;
+        self.publisher.wake(job, since).await
     }
 
     async fn put(&self, key: String) -> Result<(), QueueError> {

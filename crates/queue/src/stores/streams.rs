@@ -112,12 +112,12 @@ pub(crate) async fn set_up(
     check_orphans(jetstream, lanes).await?;
     for lane in lanes.lanes() {
         for class in Class::ALL {
-            for stage in lane.stages() {
+            for stage in Stage::ALL {
                 let config = match stage {
                     Stage::Ready => ready_stream(lane, class, settings),
-                    Stage::Deferred => deferred_stream(lane, class, settings),
+                    Stage::Waiting => waiting_stream(lane, class, settings),
                 };
-                let consumer = consumer::config(&lane.jobs(class, *stage), *stage, settings);
+                let consumer = consumer::config(&lane.ready_jobs(class, stage), stage, settings);
                 ensure_lane_stream(jetstream, config, &consumer).await?;
             }
         }
@@ -149,7 +149,7 @@ pub(super) async fn set_up_assets(
 }
 
 /// No limit of its own, so any lane can use all free storage (ADR 74).
-fn ready_stream(lane: &Lane, class: Class, settings: &Settings) -> Config {
+fn ready_stream(lane: Lane, class: Class, settings: &Settings) -> Config {
     Config {
         name: lane.stream(class, Stage::Ready),
         subjects: lane.subjects(class, Stage::Ready),
@@ -164,12 +164,12 @@ fn ready_stream(lane: &Lane, class: Class, settings: &Settings) -> Config {
     }
 }
 
-/// No `max_bytes`, `max_messages` or `max_age`: a schedule stream rejects `DiscardPolicy::New`, and any other policy
+/// No `max_bytes`, `max_messages` or `max_age`: a stream with schedules rejects `DiscardPolicy::New`, and any other policy
 /// would throw away the mail that has waited longest. Ingest accepts nothing once the servers' storage is nearly full.
-fn deferred_stream(lane: &Lane, class: Class, settings: &Settings) -> Config {
+fn waiting_stream(lane: Lane, class: Class, settings: &Settings) -> Config {
     Config {
-        name: lane.stream(class, Stage::Deferred),
-        subjects: lane.subjects(class, Stage::Deferred),
+        name: lane.stream(class, Stage::Waiting),
+        subjects: lane.subjects(class, Stage::Waiting),
         retention: RetentionPolicy::WorkQueue,
         allow_message_schedules: true,
         duplicate_window: DUPLICATE_WINDOW,
@@ -307,7 +307,7 @@ pub(crate) async fn missing(
     Ok(missing)
 }
 
-/// Whether the queue has only one hashed lane. `None` if it is not set up yet.
+/// Whether the queue has only one lane. `None` if it is not set up yet.
 pub(crate) async fn has_one_lane(
     jetstream: &jetstream::Context,
 ) -> Result<Option<bool>, SetupError> {
@@ -315,7 +315,7 @@ pub(crate) async fn has_one_lane(
     if config_of(jetstream, EVENTS).await?.is_none() {
         return Ok(None);
     }
-    let second = Lane::hashed(1).stream(Class::Bulk, Stage::Ready);
+    let second = Lane::new(1).stream(Class::Bulk, Stage::Ready);
     Ok(Some(config_of(jetstream, &second).await?.is_none()))
 }
 
@@ -324,8 +324,8 @@ pub(super) fn is_lane(name: &str) -> bool {
     ["T-", "B-", "DT-", "DB-"].iter().any(|prefix| name.starts_with(prefix))
 }
 
-fn lane_streams(lane: &Lane) -> Vec<String> {
-    let names = |class| lane.stages().iter().map(move |stage| lane.stream(class, *stage));
+fn lane_streams(lane: Lane) -> Vec<String> {
+    let names = |class| Stage::ALL.map(|stage| lane.stream(class, stage));
     Class::ALL.into_iter().flat_map(names).collect()
 }
 

@@ -54,8 +54,8 @@ impl MessagesService {
         for (job, waiting) in self.jobs(tenant, &recent, &logged).await? {
             match waiting {
                 Ok(Some((class, destination))) => {
-                    let cancelled =
-                        self.canceller.cancel_job(tenant, class, &destination, job, now);
+                    let waiting = queue::JobRef { id: job, tenant, class, to: &destination };
+                    let cancelled = self.canceller.cancel_job(waiting, now);
                     cancelled.await.map_err(|error| not_cancelled(&error))?;
                     response.cancelling_job_ids.push(job.to_string());
                 }

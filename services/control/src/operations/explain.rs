@@ -30,12 +30,12 @@ pub(super) struct Case<'a> {
     pub(super) suspension: Option<Arc<Order>>,
     /// Set if a worker has the job in memory.
     pub(super) held: Option<&'a HeldJob>,
-    /// The time of its schedule in the queue, if it has one.
+    /// The deadline of its waitlist, if it waits in the queue.
     pub(super) due_at: Option<Timestamp>,
-    /// The reason that the worker has stored with that schedule.
+    /// The reason that the worker has stored with that wait.
     pub(super) postponed_for: Option<Postponement>,
-    /// Whether a worker recalls it as soon as it can be sent, whatever `due_at` says.
-    pub(super) is_on_waitlist: bool,
+    /// Whether a worker promotes it as soon as it can be sent, whatever `due_at` says.
+    pub(super) may_leave_early: bool,
     pub(super) expires_at: Option<Timestamp>,
     pub(super) provider: Option<&'a ProviderTraffic>,
     /// All mail for that provider, wherever it waits.
@@ -149,7 +149,7 @@ impl Case<'_> {
                 self.turn(self.sent_by(held.waiting))
             }
             Some(held) => self.turn(self.sent_by(held.waiting.max(backlog))),
-            None if self.is_on_waitlist && self.has_workers => self.turn(self.sent_by(backlog)),
+            None if self.may_leave_early && self.has_workers => self.turn(self.sent_by(backlog)),
             // When it returns to a worker, it may be postponed again.
             None if !is_due && is_postponed => self.turn(self.sent_by(backlog).max(self.due_at)),
             None if !is_due && last.kind == EventKind::Accepted => Wait {
@@ -188,7 +188,7 @@ impl Case<'_> {
 
     /// The time before which the job does not return to a worker.
     fn planned_return(&self) -> Option<Timestamp> {
-        self.due_at.filter(|_| !self.is_on_waitlist)
+        self.due_at.filter(|_| !self.may_leave_early)
     }
 
     fn suspended(&self, order: &Order) -> Wait {

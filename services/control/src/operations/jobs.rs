@@ -8,7 +8,7 @@ use api::internal::{HeldJob, ProviderTraffic, WorkerQuestion};
 use api::v1::{Cause, Event as WireEvent, ExplainResponse, Explanation, JobStatus, Limit, TopRow};
 use classify::Classifier;
 use model::{Clock, Event, JobId, MessageId, Order, Provider, Selectable, Tenant};
-use queue::{Publisher, Queue, QueueError};
+use queue::{JobRef, Publisher, Queue, QueueError};
 use redis_state::History;
 use tokio::time::Instant;
 use tonic::Status;
@@ -190,8 +190,13 @@ impl Jobs {
         let pending = if held.is_some() || last.kind.is_terminal() {
             None
         } else {
-            let to = last.recipient.domain();
-            self.publisher.pending_schedule(last.class, to, job).await?
+            let job = JobRef {
+                id: job,
+                tenant: &last.tenant,
+                class: last.class,
+                to: last.recipient.domain(),
+            };
+            self.publisher.find_waiting(job).await?
         };
         let job =
             pending.as_ref().and_then(|pending| api::decode_job(pending.payload.clone()).ok());
@@ -205,8 +210,10 @@ impl Jobs {
             last: &last,
             suspension: suspension.map(Arc::clone),
             held,
-            is_on_waitlist: pending.as_ref().is_some_and(|pending| pending.is_on_waitlist),
-            due_at: pending.and_then(|pending| pending.due_at),
+            may_leave_early: pending
+                .as_ref()
+                .is_some_and(|pending| !pending.waitlist.cause.is_timed()),
+            due_at: pending.map(|pending| pending.waitlist.until),
             postponed_for: job.as_ref().and_then(|job| job.postponed_for),
             expires_at: expires_at.or(job.map(|job| job.expires_at)),
             provider: traffic.as_ref(),

@@ -1,37 +1,30 @@
 //! Suspends, resumes and cancels selected mail.
 //!
-//! An order is stored in the queue, and every worker follows it. Waiting jobs are made due, so that workers apply the
-//! order, or its end, within seconds.
+//! An order is stored in the queue, and every worker follows it. Suspended mail waits for its order to end, and
+//! cancelled mail is woken by a review. Both are stored state, so nothing here must outlive a call, or reads any mail.
 //!
 //! Invariant: no call of a tenant ends, weakens or crowds out an order of the administrator.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use access::refusal::violations::{status, unavailable_so};
 use bytes::Bytes;
-use model::{
-    Action, Class, Clock, Domain, Issuer, Order, Provider, Removal, Selectable, Selection,
-    SourcePlan, Timestamp, Way, order_key,
-};
+use model::{Action, Class, Clock, Issuer, Order, Removal, Selection, Timestamp, order_key};
 use queue::{ChangeError, Publisher, QueueError};
 use records::{Directory, Record};
-use runtime::Tasks;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use crate::answer::change::unreadable;
 
-/// The time until every worker knows of a change. A job that is due earlier would still see the old orders.
+/// The time until every worker knows of a change. An earlier review would still see the old orders.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
-
-/// The time limit of the search for waiting mail that an order matches.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of orders that a tenant's own keys may have in force. Every process keeps them in memory.
 const MAX_TENANT_ORDERS: usize = 1000;
 
-/// Stores orders, and applies them to waiting mail.
+/// Stores orders.
 #[derive(Clone)]
 pub(crate) struct Orders {
     pub(crate) known: Directory<Order>,
@@ -39,7 +32,6 @@ pub(crate) struct Orders {
     pub(crate) clock: Arc<dyn Clock>,
     /// How long mail may be in the queue.
     pub(crate) longest_stay: Duration,
-    pub(crate) tasks: Tasks,
 }
 
 impl Orders {
@@ -51,30 +43,6 @@ impl Orders {
         let mut holding: Vec<Arc<Order>> = orders.filter(|order| order.is_in_force(now)).collect();
         holding.sort_by_key(|order| order.until);
         holding
-    }
-
-    /// Suspends mail. Replaces an earlier suspension with the same selection.
-    pub(super) async fn suspend(&self, order: &Order, providers: Providers) -> Result<(), Status> {
-        let earlier = self.known.get(&order.key());
-        let earlier = earlier.and_then(|record| record.value.ok());
-        self.put(order).await?;
-        if earlier.is_some_and(|earlier| earlier.until > order.until) {
-            self.hasten(JobFilter::all(&order.selection, providers), order.until).await?;
-        }
-        Ok(())
-    }
-
-    /// Whether no waiting mail matches. Returns `false` if the search times out.
-    pub(super) async fn selects_nothing(
-        &self,
-        selection: &Selection,
-        providers: Providers,
-    ) -> bool {
-        let filter = JobFilter::all(selection, providers);
-        let is_wanted = |job: &Bytes| filter.matches(job);
-        let searching = self.publisher.has_selected(&is_wanted);
-        let found = tokio::time::timeout(SEARCH_TIMEOUT, searching).await;
-        matches!(found, Ok(Ok(false)))
     }
 
     /// The suspensions in force of exactly this mail: at most one of all of it, and then the guard's holds, the oldest first.
@@ -110,7 +78,6 @@ impl Orders {
         &self,
         selection: &Selection,
         caller: Issuer,
-        providers: Providers,
     ) -> Result<Vec<Arc<Order>>, Status> {
         let mut ended = Vec::new();
         for (key, Record { revision, value }) in
@@ -130,29 +97,27 @@ impl Orders {
                 break;
             }
         }
-        if !ended.is_empty() {
-            self.hasten(JobFilter::all(selection, providers), self.soon()).await?;
-        }
         Ok(ended)
     }
 
-    /// Makes the selected mail due, as soon as the workers know the latest orders.
-    pub(super) async fn make_due(&self, selection: &Selection) -> Result<(), Status> {
-        self.hasten(JobFilter::all(selection, Providers::default()), self.soon()).await.map(drop)
-    }
-
-    /// Cancels mail that was accepted before `order`, and returns the number of messages. One that
-    /// a worker reschedules meanwhile may count twice.
-    pub(super) async fn cancel(&self, order: &Order) -> Result<u64, Status> {
-        self.put(order).await?;
-        let filter = JobFilter {
-            selection: order.selection.clone(),
-            providers: Providers::default(),
-            accepted_by: order.at,
+    /// Stores an order that ends the wait of some mail, and asks the workers to wake that mail.
+    ///
+    /// The request comes first, so the mail is woken even if this process dies. If a review misses cancelled mail, that
+    /// is still not sent, but gets its event only at its deadline.
+    pub(super) async fn put_and_wake(&self, order: &Order) -> Result<(), Status> {
+        let request = async || {
+            let at = self.clock.now().saturating_add(PROPAGATION_DELAY).unwrap_or(Timestamp::MAX);
+            let review =
+                self.publisher.request_review(order.selection.tenant.as_ref(), at, Bytes::new());
+            review.await.map_err(|error| not_reached(&error))
         };
-        let ready = self.publisher.count_selected(&|job| filter.matches(job)).await;
-        let ready = ready.map_err(|error| not_reached(&error))?;
-        Ok(ready + self.hasten(filter, self.soon()).await?)
+        let began = Instant::now();
+        request().await?;
+        self.put(order).await?;
+        if began.elapsed() > PROPAGATION_DELAY / 2 {
+            request().await?;
+        }
+        Ok(())
     }
 
     /// Cancels all mail of a removed tenant, and then removes the other orders about it.
@@ -167,7 +132,7 @@ impl Orders {
             reason: "the tenant was removed".to_owned(),
             hold: None,
         };
-        self.cancel(&cancellation).await?;
+        self.put_and_wake(&cancellation).await?;
         let kept = cancellation.key();
         for (key, Record { revision, value }) in self.known.list("") {
             let is_own =
@@ -180,32 +145,8 @@ impl Orders {
         Ok(())
     }
 
-    /// Makes the matching jobs due at `at`. A background task repeats this for jobs that were being
-    /// scheduled meanwhile. It retries until it succeeds, even if the caller disconnects.
-    async fn hasten(&self, filter: JobFilter, at: Timestamp) -> Result<u64, Status> {
-        let filter = Arc::new(filter);
-        let publisher = self.publisher.clone();
-        let end = self.tasks.shutdown().clone();
-        let rest = Arc::clone(&filter);
-        self.tasks.spawn("reschedule remaining jobs", async move {
-            while !end.is_requested() {
-                tokio::select! {
-                    () = tokio::time::sleep(PROPAGATION_DELAY) => {}
-                    () = end.requested() => {}
-                }
-                match publisher.hasten_selected(&|job| rest.matches(job), at).await {
-                    Ok(_) => return,
-                    Err(error) => {
-                        tracing::warn!(%error, "some resumed mail is sent later than it should be")
-                    }
-                }
-            }
-        });
-        let hastened = self.publisher.hasten_selected(&|job| filter.matches(job), at).await;
-        hastened.map_err(|error| not_reached(&error))
-    }
-
-    /// Stores an order. A tenant's is refused if the earlier order for the same mail has changed since it was checked.
+    /// Stores an order, in place of an earlier one for the same mail. A tenant's is refused if that has changed since it
+    /// was checked.
     pub(super) async fn put(&self, order: &Order) -> Result<(), Status> {
         self.remove_expired().await;
         let key = order.key();
@@ -248,53 +189,6 @@ impl Orders {
                 tracing::debug!(key, %error, "expired order not removed");
             }
         }
-    }
-
-    fn soon(&self) -> Timestamp {
-        self.clock.now().saturating_add(PROPAGATION_DELAY).unwrap_or(Timestamp::MAX)
-    }
-}
-
-/// The provider of each domain, as far as the workers know.
-#[derive(Default)]
-pub(super) struct Providers(pub(super) HashMap<Domain, Provider>);
-
-impl Providers {
-    /// Forgets what relays make uncertain: some of a domain's mail may go through one, and the rest directly.
-    pub(super) fn without_relays(mut self, plan: &SourcePlan, selection: &Selection) -> Self {
-        let relays = plan.sources.values().filter_map(|source| match &source.way {
-            Way::Relay { endpoint, .. } => Some(Provider::new(endpoint.host())),
-            Way::Local(_) | Way::Proxy { .. } => None,
-        });
-        let relays: Vec<Provider> = relays.collect();
-        let selects_relay = selection.provider.as_ref().is_some_and(|one| relays.contains(one));
-        self.0.retain(|_, provider| !selects_relay && !relays.contains(provider));
-        self
-    }
-}
-
-/// Matches the jobs that an order applies to.
-struct JobFilter {
-    selection: Selection,
-    providers: Providers,
-    accepted_by: Timestamp,
-}
-
-impl JobFilter {
-    fn all(selection: &Selection, providers: Providers) -> Self {
-        Self { selection: selection.clone(), providers, accepted_by: Timestamp::MAX }
-    }
-
-    /// Whether `job` matches. A job whose provider is unknown matches any provider, because it
-    /// might otherwise wait for days.
-    fn matches(&self, job: &Bytes) -> bool {
-        let Ok(job) = api::decode_job(job.clone()) else {
-            return false;
-        };
-        let provider = self.providers.0.get(job.destination());
-        let provider = provider.or(self.selection.provider.as_ref());
-        let mail = Selectable::job(&job, provider);
-        job.accepted_at <= self.accepted_by && self.selection.selects(&mail)
     }
 }
 

@@ -8,9 +8,9 @@ use api::v1::{ResumeRequest, ResumeResponse};
 use model::{Action, Class, Issuer, Order, Selection, Timestamp, order_key};
 use tonic::{Code, Status};
 
+use super::OperationsService;
 use super::orders::not_changed;
 use super::selection::{MAX_DURATION, selection, suspension, visible};
-use super::{OperationsService, not_counted};
 
 impl OperationsService {
     pub(super) async fn end_suspension(
@@ -20,16 +20,13 @@ impl OperationsService {
     ) -> Result<ResumeResponse, Status> {
         let selection = selection(caller, request.selection.unwrap_or_default())?;
         let selection = self.orders.with_suspended_class(selection)?;
-        let found = self.snapshots.next().await;
-        let found = found.map_err(|error| not_counted(&error))?;
+        let found = self.snapshots.for_answer().await;
         // This comes first, so that the guard judges none of the resumed mail.
         let release =
             if request.for_good { Some(self.release(caller, &selection).await?) } else { None };
         let has_changed_release =
             request.for_good || *caller == Caller::Admin && self.end_release(&selection).await?;
-        let (plan, _) = self.jobs.tenants.directory.source_plan().unwrap_or_default();
-        let providers = found.providers().without_relays(&plan, &selection);
-        let ended = self.orders.resume(&selection, caller.issuer(), providers).await?;
+        let ended = self.orders.resume(&selection, caller.issuer()).await?;
         if ended.is_empty() && !has_changed_release {
             let problem = "selection: there is no suspension of exactly this mail; `postrider suspend list` shows all \
                  suspensions";
@@ -37,12 +34,12 @@ impl OperationsService {
         }
         let freed = match release.filter(|_| ended.is_empty()) {
             // Without a suspension, the mail may still wait after a first portion.
-            Some(release) => {
-                self.orders.make_due(&selection).await.map(|()| vec![Arc::new(release)])?
-            }
+            Some(release) => vec![Arc::new(release)],
             None => ended.clone(),
         };
-        let (due, still_suspended) = found.released(&freed, &self.orders.suspensions());
+        let released =
+            found.as_ref().map(|found| found.released(&freed, &self.orders.suspensions()));
+        let (due, still_suspended) = released.unwrap_or_default();
         tracing::info!(?selection, due, for_good = request.for_good, "suspended mail resumed");
         let was_paused = ended.iter().any(|order| order.is_by_guard() && order.hold.is_none());
         let last = ended.last().and_then(|order| visible(order.clone(), caller));
@@ -50,7 +47,7 @@ impl OperationsService {
             suspension: last.map(|order| suspension(&order)),
             due,
             still_suspended,
-            estimated: found.count.is_estimated,
+            estimated: found.is_none_or(|found| found.count.is_estimated),
             guard_pauses_again: (was_paused || has_changed_release)
                 && !request.for_good
                 && self.jobs.guard.may_pause(&selection),
@@ -82,7 +79,7 @@ impl OperationsService {
             reason: String::new(),
             hold: None,
         };
-        self.orders.put(&release).await?;
+        self.orders.put_and_wake(&release).await?;
         Ok(release)
     }
 

@@ -1,21 +1,20 @@
 //! Makes deferred mail due now.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use access::caller::Caller;
 use access::refusal::violations::{status, status_with_retry};
 use api::v1::{JobState, JobStatus};
-use bytes::Bytes;
-use model::{Event, Job, JobId, Order, Selectable, Selection, Tenant, Timestamp};
+use model::{Event, JobId, Selection, Tenant};
+use queue::JobRef;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::OperationsService;
-use super::orders::{Providers, not_reached};
+use super::orders::not_reached;
 use crate::messages::decisive;
 
-/// A tenant may retry once in this time. Each retry reads all schedules, and providers take frequent ones for abuse.
+/// A tenant may retry once in this time. Providers take frequent retries for abuse.
 const TENANT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// A tenant may retry one job this long after its last attempt.
 const JOB_INTERVAL: Duration = Duration::from_secs(60);
@@ -41,20 +40,12 @@ impl OperationsService {
         }
     }
 
-    /// Makes the selected mail due, and returns the number of messages.
-    pub(super) async fn make_due(
-        &self,
-        selection: &Selection,
-        providers: &Providers,
-    ) -> Result<u64, Status> {
-        let suspensions = self.orders.suspensions();
+    /// Asks the workers to make the selected deferred mail due.
+    pub(super) async fn request_retry(&self, selection: &Selection) -> Result<(), Status> {
+        let note = api::encode_retry(selection);
         let now = self.orders.clock.now();
-        let is_selected = |job: &Bytes| {
-            api::decode_job(job.clone())
-                .is_ok_and(|job| is_retried(&job, selection, providers, &suspensions, now))
-        };
-        let due = self.orders.publisher.hasten_selected(&is_selected, now).await;
-        due.map_err(|error| not_reached(&error))
+        let review = self.orders.publisher.request_review(selection.tenant.as_ref(), now, note);
+        review.await.map_err(|error| not_reached(&error))
     }
 
     /// Makes the deferred ones of `jobs` due, and returns their number.
@@ -70,9 +61,14 @@ impl OperationsService {
         let mut due = 0;
         for (job, last) in &deferred {
             if *caller == Caller::Admin || last.occurred_at <= rested_since {
-                let to = last.recipient.domain();
-                let hastened = self.orders.publisher.hasten(last.class, to, *job, now, began).await;
-                hastened.map_err(|error| not_reached(&error))?;
+                let job = JobRef {
+                    id: *job,
+                    tenant: &last.tenant,
+                    class: last.class,
+                    to: last.recipient.domain(),
+                };
+                let woken = self.orders.publisher.wake(job, began).await;
+                woken.map_err(|error| not_reached(&error))?;
                 due += 1;
             }
         }
@@ -89,23 +85,4 @@ impl OperationsService {
 fn deferral(job: &JobStatus) -> Option<(JobId, Event)> {
     let last = decisive(&job.events).filter(|_| job.state() == JobState::Deferred)?;
     Some((job.job_id.parse().ok()?, api::event_from_wire(last.clone()).ok()?))
-}
-
-/// Whether `job` is selected, and is neither scheduled nor suspended. If its provider is unknown, it stays as it is
-/// wherever the provider matters.
-fn is_retried(
-    job: &Job,
-    selection: &Selection,
-    providers: &Providers,
-    suspensions: &[Arc<Order>],
-    now: Timestamp,
-) -> bool {
-    let provider = providers.0.get(job.destination());
-    let suspends = |order: &Arc<Order>| {
-        let provider = provider.or(order.selection.provider.as_ref());
-        order.selects(&Selectable::job(job, provider))
-    };
-    selection.selects(&Selectable::job(job, provider))
-        && job.send_at.is_none_or(|send_at| send_at <= now)
-        && !suspensions.iter().any(suspends)
 }

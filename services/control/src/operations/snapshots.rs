@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use api::internal::{HeldJob, ProviderTraffic, Traffic, WorkerAnswer, WorkerQuestion};
 use api::v1::Limit;
-use model::{Domain, Provider, Selection, Timestamp};
+use model::{Order, Provider, Selection, Timestamp};
 use prost::Message as _;
 use queue::{Census, Queue, QueueError, Scope};
 use records::problems::Reporter;
@@ -17,12 +17,14 @@ use telemetry::Metrics;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::orders::{Orders, Providers};
+use super::orders::Orders;
 use super::paused::{self, Paused, paused};
 use super::problems;
-use super::waiting::{Count, Group, Waiting, summarise};
+use super::waiting::{Count, Group, State, Suspensions, Waiting, summarise};
 use crate::metrics::{PauseGauges, WaitingGauges};
 
+/// How long the answer to an order waits for a new snapshot.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 /// The minimum time for which a snapshot is fresh.
 const MIN_FRESH_TIME: Duration = Duration::from_secs(1);
 /// A snapshot stays fresh for this many times as long as it took to collect.
@@ -153,6 +155,12 @@ impl Snapshots {
         paused.unwrap_or_default()
     }
 
+    /// A snapshot for the count in the answer to an order: a new one, or else the last. An order never fails for want of it.
+    pub(super) async fn for_answer(&self) -> Option<Arc<Snapshot>> {
+        let new = timeout(ANSWER_TIMEOUT, self.next()).await.ok().and_then(Result::ok);
+        new.or_else(|| self.last.borrow().clone()?.ok())
+    }
+
     /// Returns a snapshot that was begun after this call.
     pub(super) async fn next(&self) -> Taken {
         let asked = Instant::now();
@@ -268,16 +276,26 @@ impl Snapshot {
         MIN_FRESH_TIME.max(self.took * FRESH_FACTOR)
     }
 
-    /// The provider of each domain, as far as the workers know.
-    pub(super) fn providers(&self) -> Providers {
-        let known = self.provider_names().into_iter();
-        let known = known.filter_map(|(domain, provider)| {
-            Some((domain.parse::<Domain>().ok()?, Provider::new(provider)))
+    /// The waiting mail that `selection` selects, each with its provider. That is empty if it is not known, and then
+    /// matches any.
+    pub(super) fn selected(&self, selection: &Selection) -> impl Iterator<Item = (&Waiting, &str)> {
+        let providers = self.provider_names();
+        let all = self.count.waiting.iter().map(move |waiting| {
+            (waiting, providers.get(&*waiting.mail.domain).copied().unwrap_or_default())
         });
-        Providers(known.collect())
+        all.filter(|(waiting, provider)| waiting.mail.is_selected_by(selection, provider))
     }
 
-    /// Like [`Self::providers`], as text.
+    /// The number of messages of `selection` that are deferred, and not suspended.
+    pub(super) fn deferred(&self, selection: &Selection, suspensions: &[Arc<Order>]) -> u64 {
+        let suspensions = Suspensions::new(suspensions);
+        let deferred = self.selected(selection).filter(|(waiting, provider)| {
+            waiting.state == State::Deferred && suspensions.of(waiting, provider).is_none()
+        });
+        deferred.map(|(waiting, _)| waiting.jobs).sum()
+    }
+
+    /// The provider of each domain, as far as the workers know.
     pub(super) fn provider_names(&self) -> HashMap<&str, &str> {
         let known = self.reports.traffic.iter();
         let known = known.filter(|row| !row.provider.is_empty());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api::internal::{Job, Traffic};
 use bytes::Bytes;
-use model::{Class, Cohort, Order, Timestamp};
+use model::{Class, Cohort, Order, Selection, Timestamp};
 use prost::Message as _;
 use queue::{Census, Place};
 
@@ -15,7 +15,7 @@ use queue::{Census, Place};
 #[derive(Debug, Default)]
 pub(super) struct Count {
     pub(super) waiting: Vec<Waiting>,
-    /// The ready jobs that any free worker could pull.
+    /// The jobs that wait only for a worker.
     pub(super) runnable: u64,
     pub(super) is_estimated: bool,
 }
@@ -37,9 +37,22 @@ pub(super) struct Waiting {
 pub(super) struct Mail {
     pub(super) tenant: String,
     pub(super) domain: String,
-    /// Empty for jobs in a worker: a suspended one returns to the queue within seconds.
     pub(super) campaign: String,
     pub(super) class: Class,
+}
+
+impl Mail {
+    /// An empty `provider` matches any.
+    pub(super) fn is_selected_by(&self, selection: &Selection, provider: &str) -> bool {
+        selection.tenant.as_ref().is_none_or(|own| own.as_str() == self.tenant)
+            && selection.campaign.as_ref().is_none_or(|own| *own == self.campaign)
+            && selection.domain.as_ref().is_none_or(|own| own.as_str() == self.domain)
+            && selection
+                .provider
+                .as_ref()
+                .is_none_or(|own| own.as_str() == provider || provider.is_empty())
+            && selection.class.is_none_or(|own| own == self.class)
+    }
 }
 
 /// What a job waits for, apart from suspensions.
@@ -132,10 +145,10 @@ impl Count {
             *sum += jobs;
             *oldest = since.min(*oldest);
             match place {
-                Place::SharedLane => runnable += jobs,
+                Place::Runnable => runnable += jobs,
                 // Some jobs of the message may have ended.
                 Place::Pulled => is_estimated |= group.jobs > 1,
-                Place::Schedule | Place::OwnLane => {}
+                Place::Blocked => {}
             }
         }
         let waiting = sums.into_iter().map(|((mail, state), (jobs, oldest, expires_at))| Waiting {
@@ -155,7 +168,7 @@ impl Count {
                 mail: Mail {
                     tenant: row.tenant.clone(),
                     domain: row.domain.clone(),
-                    campaign: String::new(),
+                    campaign: held.campaign.clone(),
                     class: class(held.class),
                 },
                 state: if held.was_attempted { State::Deferred } else { State::InLine },

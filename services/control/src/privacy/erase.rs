@@ -6,7 +6,6 @@
 //! Invariant: the receipt says "gone" only for a store that has confirmed it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use access::caller::Caller;
@@ -47,38 +46,6 @@ pub(crate) struct ErasureService {
     pub(crate) history: History,
     /// Searches of Redis take turns, so that erasures cannot overload it.
     pub(crate) search_turn: Mutex<()>,
-    pub(crate) scans: SharedScans,
-}
-
-/// Lets one scan of the waiting mail serve all erasures since the last scan began.
-#[derive(Default)]
-pub(crate) struct SharedScans {
-    /// The number of erasures so far.
-    asked: AtomicU64,
-    /// The number of the last erasure that a complete scan has served. Locked during a scan.
-    served: Mutex<u64>,
-}
-
-impl SharedScans {
-    /// Numbers an erasure whose tombstones are stored.
-    fn ask(&self) -> u64 {
-        self.asked.fetch_add(1, Ordering::SeqCst) + 1
-    }
-
-    /// Runs `scan`, unless one that began after the erasure `number` has been completed.
-    async fn serve<E>(
-        &self,
-        number: u64,
-        scan: impl Future<Output = Result<u64, E>>,
-    ) -> Result<(), E> {
-        let mut served = self.served.lock().await;
-        if *served < number {
-            let asked = self.asked.load(Ordering::SeqCst);
-            scan.await?;
-            *served = asked;
-        }
-        Ok(())
-    }
 }
 
 /// Returns the tombstones, and `history` without the timelines that they cover.
@@ -113,11 +80,10 @@ impl erasure_server::Erasure for ErasureService {
         let stored = try_join_all(erasures.iter().map(|one| self.erasures.add(one))).await;
         stored.map_err(|error| interrupted(&error))?;
         tokio::time::sleep(PROPAGATION_DELAY).await;
-        let number = self.scans.ask();
+        self.wake_waiting_mail(&tenant).await?;
         try_join_all(keys.iter().map(|key| self.suppressions.unname(&tenant, *key))).await?;
         let (log, jobs) = self.erase_from_log(&tenant, &erasures).await;
         let timelines = self.delete_timelines(&tenant, &jobs).await;
-        self.hasten_waiting_mail(number).await?;
 
         let kept = (self.erasures.retention(), self.history.retention());
         Ok(Response::new(ErasureReceipt {
@@ -183,16 +149,11 @@ impl ErasureService {
         }
     }
 
-    /// Makes the deferred and scheduled jobs of all tombstones due, so that workers cancel them now.
-    async fn hasten_waiting_mail(&self, number: u64) -> Result<(), Status> {
-        let is_erased =
-            |job: &Bytes| api::decode_job(job.clone()).is_ok_and(|job| self.erasures.covers(&job));
-        let scan = async {
-            let now = self.tenants.clock.now();
-            self.publisher.hasten_selected(&is_erased, now).await
-        };
-        let served = self.scans.serve(number, scan).await;
-        served.map_err(|error| interrupted(&error))
+    /// Asks the workers to wake the waiting jobs of all tombstones of `tenant`, and so to cancel them now.
+    async fn wake_waiting_mail(&self, tenant: &Tenant) -> Result<(), Status> {
+        let review =
+            self.publisher.request_review(Some(tenant), self.tenants.clock.now(), Bytes::new());
+        review.await.map_err(|error| interrupted(&error))
     }
 }
 
@@ -216,26 +177,4 @@ fn keys_of(addresses: &[String]) -> Result<Vec<RecipientKey>, Status> {
 
 fn interrupted(error: &dyn std::error::Error) -> Status {
     unavailable_so(error, "and the erasure is not complete; repeat it")
-}
-
-#[cfg(test)]
-mod tests {
-    use futures_util::future::join_all;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn erasures_during_a_scan_share_the_next_that_succeeds() {
-        let scans = SharedScans::default();
-        let begun = AtomicU64::new(0);
-        let scan = async || {
-            let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
-            tokio::task::yield_now().await;
-            if number == 2 { Err(()) } else { Ok(0) }
-        };
-        let erase = async |_| scans.serve(scans.ask(), scan()).await;
-        let results = join_all((0..20).map(erase)).await;
-        let failed = results.iter().filter(|result| result.is_err()).count();
-        assert_eq!((begun.into_inner(), failed), (3, 1));
-    }
 }

@@ -15,7 +15,7 @@ use tonic::service::Routes;
 use super::Deps;
 use crate::log::LogService;
 use crate::log::contents::ContentsService;
-use crate::privacy::{AuditService, ErasureService, IdentityService, Logouts, SharedScans};
+use crate::privacy::{AuditService, ErasureService, IdentityService, Logouts};
 use crate::suppressions::Writer;
 use crate::tenants::Tenants;
 
@@ -49,7 +49,6 @@ pub(super) async fn services(
             suppressions: Arc::clone(suppressions),
             history: deps.history.clone(),
             search_turn: Mutex::default(),
-            scans: SharedScans::default(),
         }))
         .add_service(AuditServer::new(AuditService {
             log: deps.log.clone(),

@@ -30,7 +30,7 @@ pub(super) struct Survey {
 #[derive(Default)]
 struct Row {
     /// The number of jobs in progress, and since when the oldest waits, by class and whether they were attempted.
-    held: HashMap<(Class, bool), (u64, Timestamp)>,
+    held: HashMap<(Class, bool, String), (u64, Timestamp)>,
     /// The attempts of the last minute, by where they went.
     counts: Vec<(Option<Provider>, Counts)>,
 }
@@ -85,10 +85,11 @@ impl Survey {
     }
 
     /// Counts a job in progress as waiting, even if it is being sent: a server may hang for long.
-    pub(super) fn add_job(&mut self, mail: &(Tenant, Domain), wait: Wait) {
-        let Wait { class, was_attempted, since } = wait;
+    pub(super) fn add_job(&mut self, mail: &(Tenant, Domain), wait: &Wait) {
+        let Wait { class, was_attempted, since, ref campaign } = *wait;
         let row = self.rows.entry(mail.clone()).or_default();
-        let (jobs, oldest) = row.held.entry((class, was_attempted)).or_insert((0, since));
+        let (jobs, oldest) =
+            row.held.entry((class, was_attempted, campaign.clone())).or_insert((0, since));
         *jobs += 1;
         *oldest = since.min(*oldest);
     }
@@ -159,12 +160,14 @@ impl Survey {
     /// One entry for each provider that attempts went to, and one for the jobs in progress.
     fn traffic(&self, ((tenant, domain), row): (&(Tenant, Domain), &Row)) -> Vec<Traffic> {
         let provider = self.domain_providers.get(domain);
-        let held = row.held.iter().map(|((class, was_attempted), (jobs, oldest))| HeldMail {
-            was_attempted: *was_attempted,
-            class: api::class_to_wire(*class).into(),
-            jobs: *jobs,
-            oldest: Some(api::timestamp_to_wire(*oldest)),
-        });
+        let held =
+            row.held.iter().map(|((class, was_attempted, campaign), (jobs, oldest))| HeldMail {
+                campaign: campaign.clone(),
+                was_attempted: *was_attempted,
+                class: api::class_to_wire(*class).into(),
+                jobs: *jobs,
+                oldest: Some(api::timestamp_to_wire(*oldest)),
+            });
         let mail = Traffic {
             tenant: tenant.to_string(),
             domain: domain.to_string(),

@@ -14,7 +14,9 @@ const MIN_COMPLETION_TTL: Duration = Duration::from_secs(15 * 60);
 pub(crate) enum Custody {
     /// No other worker has had it. A repeated call may still store a duplicate.
     Sole,
-    /// The queue may hold a duplicate of it: it came through an overflow lane or a schedule.
+    /// It has waited for its first turn. A duplicate from a repeated call may have ended meanwhile.
+    MayHaveEnded,
+    /// It has waited for something else. A duplicate of it may still wait.
     MayHaveDuplicate,
     /// It was stored before this worker connected. Another worker may have had it then.
     IsFromBefore,
@@ -34,7 +36,9 @@ impl Custody {
             Self::MayBeElsewhere
         } else if pulled.stored_at < connected_by {
             Self::IsFromBefore
-        } else if pulled.overflowed || pulled.stage == Stage::Deferred {
+        } else if pulled.is_first_turn {
+            Self::MayHaveEnded
+        } else if pulled.stage == Stage::Waiting {
             Self::MayHaveDuplicate
         } else {
             Self::Sole
@@ -46,7 +50,7 @@ impl Custody {
         self != Self::Sole
     }
 
-    /// Whether an earlier run of the job may have stored a schedule for it.
+    /// Whether an earlier run of the job may have stored it as waiting.
     pub(crate) fn may_have_run(self) -> bool {
         self >= Self::IsFromBefore
     }
@@ -56,21 +60,20 @@ impl Custody {
         self == Self::WasElsewhere
     }
 
-    /// Whether another worker may have the job in progress, or may have scheduled it.
+    /// Whether another worker may have the job in progress, or may have stored it as waiting.
     pub(crate) fn is_contested(self) -> bool {
         self >= Self::MayBeElsewhere
     }
 
-    /// Whether the job's next schedule may join a batch. It may not if another worker may have
-    /// stored a schedule, because ours must replace that one.
+    /// Whether the job's next wait may join a batch. It may not if another worker may have stored one, because ours
+    /// must replace that.
     pub(crate) fn batching(self) -> Batching {
         if self.is_contested() { Batching::Single } else { Batching::Allowed }
     }
 
-    /// The TTL of the completion record of a job that was pulled from `stage`. If the job may
-    /// have run before, a duplicate can wait in a schedule until the job expires.
-    pub(crate) fn completion_ttl(self, stage: Stage, remaining_lifetime: Duration) -> Duration {
-        if self.may_have_run() || stage == Stage::Deferred {
+    /// The TTL of the job's completion record. A duplicate can wait until the job expires.
+    pub(crate) fn completion_ttl(self, remaining_lifetime: Duration) -> Duration {
+        if self >= Self::MayHaveDuplicate {
             MIN_COMPLETION_TTL.max(remaining_lifetime)
         } else {
             MIN_COMPLETION_TTL
@@ -85,10 +88,10 @@ mod tests {
     #[test]
     fn a_completion_record_outlives_a_waiting_duplicate() {
         let lifetime = Duration::from_secs(72 * 3600);
-        let ttl = |custody: Custody, stage| custody.completion_ttl(stage, lifetime);
-        assert_eq!(ttl(Custody::IsFromBefore, Stage::Ready), lifetime);
-        assert_eq!(ttl(Custody::MayBeElsewhere, Stage::Ready), lifetime);
-        assert_eq!(ttl(Custody::MayHaveDuplicate, Stage::Deferred), lifetime);
-        assert_eq!(ttl(Custody::Sole, Stage::Ready), MIN_COMPLETION_TTL);
+        let ttl = |custody: Custody| custody.completion_ttl(lifetime);
+        assert_eq!(ttl(Custody::IsFromBefore), lifetime);
+        assert_eq!(ttl(Custody::MayBeElsewhere), lifetime);
+        assert_eq!(ttl(Custody::MayHaveDuplicate), lifetime);
+        assert_eq!(ttl(Custody::MayHaveEnded), MIN_COMPLETION_TTL);
     }
 }

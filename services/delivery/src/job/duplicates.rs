@@ -1,7 +1,7 @@
 //! Keeps a job and its duplicate from being in progress in this worker at the same time.
 //!
-//! After an outage, the queue can have a job twice: redelivered, and as a schedule that has come
-//! due. When one has ended, the other finds its completion record. This table covers the time
+//! After an outage, the queue can have a job twice: redelivered, and promoted from a
+//! waitlist. When one has ended, the other finds its completion record. This table covers the time
 //! before that. One worker pulls all streams of a lane, so it usually gets both. The table does not
 //! help while a lane moves from one worker to another.
 
@@ -28,13 +28,14 @@ struct JobState {
     /// Whether the job was prepared for sending. After the final dot it may be delivered even if
     /// its lease is lost.
     is_sending: AtomicBool,
-    /// Whether its next schedule is stored. It is then counted in the queue.
+    /// Whether its next wait is stored. It is then counted in the queue.
     is_scheduled: AtomicBool,
 }
 
 /// How a job waits.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct Wait {
+    pub(crate) campaign: String,
     pub(crate) class: Class,
     pub(crate) was_attempted: bool,
     /// When it was accepted, or its `send_at` if that is later.
@@ -43,7 +44,7 @@ pub(crate) struct Wait {
 
 impl JobState {
     /// Whether the job can still reach an outcome. A job that lost its lease while it waited
-    /// cannot, and must not block its duplicate. Neither can one that is postponed: it may be recalled before
+    /// cannot, and must not block its duplicate. Neither can one that is postponed: it may be promoted before
     /// its acknowledgement is confirmed.
     fn is_live(&self) -> bool {
         self.is_sending.load(Ordering::Relaxed)
@@ -66,6 +67,7 @@ impl Duplicates {
             lease,
             mail: (job.tenant.clone(), job.destination().clone()),
             wait: Wait {
+                campaign: job.labels.campaign.clone(),
                 class: job.class,
                 was_attempted: job.attempt > 0,
                 since: job.send_at.unwrap_or(job.accepted_at).max(job.accepted_at),
@@ -89,10 +91,10 @@ impl Duplicates {
     }
 
     /// Calls `visit` with the tenant, the destination and the wait of every job that is not back in the queue.
-    pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), Wait)) {
+    pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), &Wait)) {
         for state in self.0.lock().values() {
             if !state.is_scheduled.load(Ordering::Relaxed) {
-                visit(&state.mail, state.wait);
+                visit(&state.mail, &state.wait);
             }
         }
     }
@@ -110,7 +112,7 @@ impl InProgress {
     }
 
     /// Marks the job as back in the queue, while its acknowledgement is pending.
-    pub(crate) fn mark_scheduled(&self) {
+    pub(crate) fn mark_stored(&self) {
         self.state.is_scheduled.store(true, Ordering::Relaxed);
     }
 

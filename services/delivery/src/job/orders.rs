@@ -5,9 +5,9 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use model::{Action, Clock, Job, Order, Provider, Selectable, Selection, Timestamp};
+use queue::{Cause, Tag};
 use records::{Derived, Directory};
 
 /// This worker's view of all orders. Cheap to clone.
@@ -62,13 +62,18 @@ impl CurrentOrders {
         })
     }
 
-    /// How much longer `job` is suspended, if it is. At most its remaining lifetime.
-    pub(crate) fn suspended_for(&self, job: &Job, provider: &Provider) -> Option<Duration> {
-        let mail = Selectable::job(job, Some(provider));
-        let suspending = self.index.suspend.matching(&mail);
-        let until = suspending.map(|order| order.until.min(job.expires_at));
-        let left = until.max()?.duration_since(self.now);
-        Duration::try_from(left).ok().filter(|left| !left.is_zero())
+    /// What `job` waits for if it is suspended. Of several suspensions, the one that ends last.
+    pub(crate) fn suspension_of(&self, job: &Job, provider: Option<&Provider>) -> Option<Cause> {
+        let mail = Selectable::job(job, provider);
+        let suspending =
+            self.index.suspend.matching(&mail).filter(|order| order.is_in_force(self.now));
+        let last = suspending.max_by_key(|order| order.until)?;
+        self.index.tags.get(&last.key()).copied().map(Cause::Suspension)
+    }
+
+    /// Whether jobs that wait for the suspension with this `tag` must go on waiting.
+    pub(crate) fn is_suspension_in_force(&self, tag: Tag) -> bool {
+        self.index.suspensions.get(&tag).is_some_and(|order| order.is_in_force(self.now))
     }
 
     /// The suspension that held `job` back when its lifetime ended. Of several, the one that ends last.
@@ -87,8 +92,16 @@ impl CurrentOrders {
     }
 }
 
+/// It changes with the mail that the order selects. So if a hold spares more jobs, all of its jobs are screened again.
+fn tag(order: &Order) -> Tag {
+    Tag::of(&(order.key(), &order.hold))
+}
+
 /// All orders, by action.
 struct ByAction {
+    suspensions: HashMap<Tag, Arc<Order>>,
+    /// The tags of the suspensions, by their keys.
+    tags: HashMap<String, Tag>,
     suspend: BySelection,
     cancel: BySelection,
     release: BySelection,
@@ -102,7 +115,12 @@ impl ByAction {
                 orders.iter().filter(|order| order.action == action).cloned().collect(),
             )
         };
+        let suspensions = orders.iter().filter(|order| order.action == Action::Suspend);
+        let suspensions: HashMap<_, _> =
+            suspensions.map(|order| (tag(order), Arc::clone(order))).collect();
         Self {
+            tags: suspensions.iter().map(|(tag, order)| (order.key(), *tag)).collect(),
+            suspensions,
             suspend: of(Action::Suspend),
             cancel: of(Action::Cancel),
             release: of(Action::Release),
@@ -145,6 +163,8 @@ impl BySelection {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::judge::tests::job;
 
@@ -197,7 +217,7 @@ mod tests {
         own.labels.campaign = "campaign 999".into();
         let elsewhere = Provider::new("elsewhere");
         let is_suspended =
-            |job: &Job, provider| at(&index, now).suspended_for(job, provider).is_some();
+            |job: &Job, provider| at(&index, now).suspension_of(job, Some(provider)).is_some();
         assert!(is_suspended(&own, &elsewhere), "by its campaign");
         assert!(is_suspended(&job, &google), "by its provider");
         assert!(!is_suspended(&job, &elsewhere));
@@ -226,7 +246,7 @@ mod tests {
         let is_held = |change: fn(&mut Job)| {
             let mut job = Job { attempt: 0, ..job.clone() };
             change(&mut job);
-            orders.suspended_for(&job, &anywhere).is_some()
+            orders.suspension_of(&job, Some(&anywhere)).is_some()
         };
         assert!(is_held(|_| {}) && !orders.cancels(&job));
         assert!(!is_held(|job| job.accepted_at += Duration::from_nanos(1)));
@@ -243,10 +263,14 @@ mod tests {
         let index = Arc::new(ByAction::new(orders.into_iter()));
         let anywhere = Provider::new("anywhere");
         let before = at(&index, until - Duration::from_secs(1));
-        assert_eq!(before.suspended_for(&job, &anywhere), Some(Duration::from_secs(1)));
+        let Some(Cause::Suspension(tag)) = before.suspension_of(&job, Some(&anywhere)) else {
+            panic!("not suspended");
+        };
+        assert!(before.is_suspension_in_force(tag));
         assert!(before.cancels(&job) && !before.is_empty());
         let ended = at(&index, until);
-        assert_eq!(ended.suspended_for(&job, &anywhere), None);
+        assert_eq!(ended.suspension_of(&job, Some(&anywhere)), None);
+        assert!(!ended.is_suspension_in_force(tag));
         assert!(!ended.cancels(&job) && ended.is_empty());
         job.accepted_at += Duration::from_secs(1);
         assert!(!before.cancels(&job));

@@ -21,13 +21,17 @@ pub(crate) struct Screen {
 }
 
 impl Screen {
+    /// Whether `job` was cancelled, or its recipient erased.
+    pub(crate) fn is_cancelled(&self, job: &Job) -> bool {
+        self.cancellations.contains(job)
+            || self.erasures.covers(job)
+            || self.orders.current().cancels(job)
+    }
+
     /// The judgement for `job` if it was cancelled or erased, has expired, or its recipient is suppressed.
     pub(crate) fn screen(&self, job: &Job) -> Option<Box<Judgement>> {
         let now = self.clock.now();
-        if self.cancellations.contains(job)
-            || self.erasures.covers(job)
-            || self.orders.current().cancels(job)
-        {
+        if self.is_cancelled(job) {
             return Some(Box::new(Judge::cancelled(job, now)));
         }
         if now >= job.expires_at {

@@ -5,8 +5,7 @@ use std::time::Duration;
 use model::Timestamp;
 use rand::RngExt as _;
 
-/// Retry delays, each with up to 20 % jitter. Jobs that failed together must not come due together:
-/// a burst of due schedules stalls its stream for seconds.
+/// Retry delays, each with up to 20 % jitter. Jobs that failed together must not come due together.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     delays: Vec<Duration>,

@@ -1,7 +1,7 @@
-//! Screens a pulled job, finds its pool and route, and passes it to its site.
+//! Admits and screens a pulled job, finds its pool and route, and passes it to its site.
 //!
-//! Invariant: only a completion record makes the worker drop a job. A schedule of the same job does
-//! not, because a nats-server can show a schedule that no longer exists (ADR 4).
+//! Invariant: only a completion record makes the worker drop a job. A waiting copy of the same job does
+//! not, because a nats-server can show one that no longer exists (ADR 4).
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use std::time::Duration;
 use backon::Retryable as _;
 use bytes::Bytes;
 use classify::SmtpStage;
+use fair_queue::Flow;
 use futures_util::FutureExt as _;
 use model::{
-    Body, Class, Clock, EnhancedCode, EventKind, Job, Postponement, Provider, Reply, Timestamp,
-    Verdict,
+    Body, Clock, EnhancedCode, EventKind, Job, Postponement, Provider, Reply, Timestamp, Verdict,
 };
-use queue::{Publisher, Pulled, QueueError, ScheduledBatch};
+use queue::{Cause, Publisher, Pulled, QueueError};
 use redis_state::History;
 use routing::{RouteError, Routing};
 use smtp::client::Party;
@@ -26,7 +26,6 @@ use crate::job::custody::Custody;
 use crate::job::duplicates::Duplicates;
 use crate::job::first_portion::FirstPortions;
 use crate::job::screen::Screen;
-use crate::job::window::Occupancy;
 use crate::job::{ActiveJob, Times};
 use crate::judge::{AttemptResult, Judge, Judgement};
 use crate::policy::{Policies, Stop};
@@ -34,6 +33,7 @@ use crate::settle::Settler;
 use crate::sites::Sites;
 use crate::sources::Sources;
 use crate::sources::pools::{NotPlaced, Placement};
+use crate::window::{Occupancy, PATIENCE, Window};
 
 /// The delay before an unreadable job is redelivered. A newer build may be able to read it.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(60);
@@ -61,6 +61,7 @@ pub(crate) struct Intake {
     pub(crate) publisher: Publisher,
     pub(crate) settler: Arc<Settler>,
     pub(crate) judge: Arc<Judge>,
+    pub(crate) window: Arc<Window>,
     pub(crate) sites: Sites,
     pub(crate) duplicates: Duplicates,
     pub(crate) screen: Screen,
@@ -80,40 +81,34 @@ enum Next {
     Settle(Box<Judgement>),
     /// An earlier run of it had ended with this event.
     Ended(Bytes),
-    /// Put it back for this long. Without a reason, it is suspended or not due yet.
-    Postpone(Duration, Option<Postponement>),
+    /// Put it back for this long. Without a reason, it is not due yet.
+    Delay(Duration, Option<Postponement>),
+    /// Put it on a waitlist.
+    Postpone(Cause),
 }
 
 impl Intake {
-    /// The jobs of a due batch, in order. Empty at shutdown or if the queue does not answer: the
-    /// batch is then redelivered.
-    pub(crate) async fn unpack(&self, batch: ScheduledBatch) -> Vec<Pulled> {
-        if self.settler.shutdown.is_requested() {
-            batch.release().await;
-            return vec![];
-        }
-        let unpacked = self.publisher.unpack(batch).await;
-        unpacked.unwrap_or_else(|error| {
-            tracing::warn!(%error, "due jobs not fetched, trying again");
-            vec![]
-        })
-    }
-
     /// Passes a pulled job to its site, or settles, postpones or returns it. A panic during
     /// screening quarantines the job.
     pub(crate) async fn take(&self, pulled: Pulled, occupancy: Occupancy) {
-        if let Some(active) = self.read(pulled, occupancy).await {
-            self.dispatch(active).await;
-        }
+        let Some(active) = self.read(pulled, occupancy).await else {
+            return;
+        };
+        let age = self.clock.now().duration_since(active.times.stored).unsigned_abs();
+        let waited_for = active.occupancy.cause();
+        let is_admitted = tokio::select! {
+            biased;
+            is_admitted = active.occupancy.admit(active.flow(), &active.job.tenant, age) => is_admitted,
+            () = self.settler.shutdown.requested() => return Box::pin(active.give_back()).await,
+        };
+        let own_cause = waited_for.filter(|cause| !cause.is_timed());
+        self.dispatch(active, (!is_admitted).then(|| own_cause.unwrap_or(Cause::Turn))).await;
     }
 
-    /// Like [`take`](Self::take), for a job that is in progress already.
-    pub(crate) async fn dispatch(&self, mut active: ActiveJob) {
-        let deciding = match active.job.class {
-            Class::Transactional => self.decide(&active).left_future(),
-            Class::Bulk => routing::giving_way(self.decide(&active)).right_future(),
-        };
-        let decided = AssertUnwindSafe(deciding).catch_unwind().await;
+    /// Like [`take`](Self::take), for a job that is in progress already. With a cause that it `must_wait` for, it is only
+    /// screened.
+    pub(crate) async fn dispatch(&self, mut active: ActiveJob, must_wait: Option<Cause>) {
+        let decided = AssertUnwindSafe(self.decide(&active, must_wait)).catch_unwind().await;
         let next = decided.unwrap_or_else(|_| {
             tracing::error!(job = %active.job.id, "screening panicked, quarantining the job");
             let detail = "the job could not be read, because of a bug in Postrider".to_owned();
@@ -127,14 +122,15 @@ impl Intake {
                 tracing::info!(%job, "job had ended before, recording its outcome again");
                 log_unsettled(Box::pin(self.settler.settle_again(active, event.to_vec())).await);
             }
-            Next::Postpone(delay, reason) => {
+            Next::Postpone(cause) => self.sites.postpone(active, cause),
+            Next::Delay(delay, reason) => {
                 active.job.postponed_for = reason;
-                Box::pin(self.settler.postpone(active, delay)).await;
+                Box::pin(self.settler.delay(active, delay)).await;
             }
         }
     }
 
-    async fn decide(&self, active: &ActiveJob) -> Next {
+    async fn decide(&self, active: &ActiveJob, must_wait: Option<Cause>) -> Next {
         if let Some(event) = self.earlier_outcome(active).await {
             return Next::Ended(event);
         }
@@ -146,19 +142,47 @@ impl Intake {
             return Next::Settle(suspended.unwrap_or(judgement));
         }
         if let Some(early) = early(&active.job, self.clock.now()) {
-            // A cancellation made the job due, and has not reached this worker yet.
-            return Next::Postpone(early, None);
+            // A cancellation has woken the job, and has not reached this worker yet.
+            return Next::Delay(early, None);
         }
+        match must_wait {
+            Some(cause) => Next::Postpone(cause),
+            None => self.route_in_time(active).await,
+        }
+    }
+
+    /// Routes the job, unless DNS takes long and the window has no room for more such jobs.
+    async fn route_in_time(&self, active: &ActiveJob) -> Next {
+        let ActiveJob { job, occupancy, is_proven, .. } = active;
+        let mut routing = std::pin::pin!(routing::on_behalf_of(active.flow(), self.route(active)));
+        if let Some(next) = routing.as_mut().now_or_never() {
+            return next;
+        }
+        let is_in_line = occupancy.cause() == Some(Cause::Dns)
+            || !is_proven && occupancy.has_backlog(&job.tenant, Cause::Dns);
+        let mut patience = if is_in_line { Duration::ZERO } else { PATIENCE };
+        loop {
+            match tokio::time::timeout(patience, &mut routing).await {
+                Ok(next) => return next,
+                Err(_) if occupancy.wait_for(&job.tenant, Cause::Dns) => patience = PATIENCE,
+                Err(_) => return Next::Postpone(Cause::Dns),
+            }
+        }
+    }
+
+    async fn route(&self, active: &ActiveJob) -> Next {
         let pools = self.sources.pools();
         match pools.place(&active.job, &self.routing, self.clock.now()).await {
             Ok(placement) => {
                 let orders = self.screen.orders.current();
-                if let Some(time) = orders.suspended_for(&active.job, placement.route.provider()) {
-                    return Next::Postpone(time, None);
+                if let Some(cause) =
+                    orders.suspension_of(&active.job, Some(placement.route.provider()))
+                {
+                    return Next::Postpone(cause);
                 }
                 let delay = self.first_portions.delay(&active.job, self.clock.now());
                 match delay.filter(|_| !orders.releases(&active.job)) {
-                    Some(time) => Next::Postpone(time, Some(Postponement::FirstPortion)),
+                    Some(time) => Next::Delay(time, Some(Postponement::FirstPortion)),
                     None => self.under_policies(&active.job, placement).await,
                 }
             }
@@ -167,7 +191,7 @@ impl Intake {
                 self.unroutable(&active.job, &error)
             }
             Err(NotPlaced::UnknownPool) => {
-                Next::Postpone(UNKNOWN_POOL_DELAY, Some(Postponement::UnknownPool))
+                Next::Delay(UNKNOWN_POOL_DELAY, Some(Postponement::UnknownPool))
             }
         }
     }
@@ -179,10 +203,16 @@ impl Intake {
         if !orders.suspends_a_provider() {
             return None;
         }
-        let pools = self.sources.pools();
-        let placement = pools.place(job, &self.routing, now).await.ok()?;
-        let suspension = orders.at_expiry(job, Some(placement.route.provider()))?;
+        let suspension = orders.at_expiry(job, Some(&self.provider_of(job).await?))?;
         Some(Box::new(Judge::expired(job, Some(suspension), now)))
+    }
+
+    /// The provider or the relay that `job` would go to now.
+    pub(crate) async fn provider_of(&self, job: &Job) -> Option<Provider> {
+        let pools = self.sources.pools();
+        let flow = Flow { class: job.class, tenant: Some(job.tenant.clone()), is_proven: false };
+        let placing = pools.place(job, &self.routing, self.clock.now());
+        Some(routing::on_behalf_of(flow, placing).await.ok()?.route.provider().clone())
     }
 
     /// Applies the TLS policies of the job's domain.
@@ -191,7 +221,7 @@ impl Intake {
         let (result, hop) = match self.policies.apply(job, placement).await {
             Ok(placement) => return Next::Send(placement),
             Err(Stop::Fetching) => {
-                return Next::Postpone(FETCH_DELAY, Some(Postponement::TlsPolicy));
+                return Next::Delay(FETCH_DELAY, Some(Postponement::TlsPolicy));
             }
             Err(Stop::Forbidden(failure)) => {
                 (AttemptResult::soft(failure.class, failure.detail), failure.hop)
@@ -216,8 +246,7 @@ impl Intake {
     async fn read(&self, pulled: Pulled, occupancy: Occupancy) -> Option<ActiveJob> {
         let connected = *self.connections.borrow();
         let initial_custody = Custody::of(&pulled, connected + MAX_CLOCK_SKEW);
-        let Pulled { payload, stored_at, stage, overflowed, recall, lease, .. } = pulled;
-        let recalled = recall.map(|recall| self.sites.recalls().arrived(&recall));
+        let Pulled { payload, stored_at, lease, .. } = pulled;
         let job = match api::decode_job(payload) {
             Ok(job) => Job { postponed_for: None, ..job },
             Err(error) => {
@@ -232,16 +261,14 @@ impl Intake {
             return None;
         };
         Some(ActiveJob {
+            is_proven: self.settler.proven_domains.get(job.destination()).is_some(),
             job: Box::new(job),
             lease,
             in_progress,
-            stage,
             initial_custody,
             stored_at,
-            overflowed,
             was_moved: false,
             has_domain_token: false,
-            recalled,
             times: Times::new(stored_at, self.clock.now()),
             occupancy,
         })
@@ -323,7 +350,7 @@ impl Intake {
     }
 }
 
-/// The time left until `send_at`. `None` up to one second, which is the precision of schedules.
+/// The time left until `send_at`. `None` up to one second, which is the precision of waitlists.
 fn early(job: &Job, now: Timestamp) -> Option<Duration> {
     let until = Duration::try_from(now.duration_until(job.send_at?)).ok()?;
     (until > Duration::from_secs(1)).then_some(until)

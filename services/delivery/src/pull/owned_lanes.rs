@@ -1,4 +1,4 @@
-//! Pulls the lanes of this worker. The lanes change when workers start or stop (ADR 3).
+//! Pulls and schedules the lanes of this worker. The lanes change when workers start or stop (ADR 3).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,37 +6,25 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use model::Class;
-use queue::{JobLeases, Lane, Members, Puller, Queue, Stage};
+use queue::{JobLeases, Lane, Members, Queue, Stage};
 use runtime::{Shutdown, Tasks};
 
 use super::intake::Intake;
-use super::{recall, stream};
-use crate::config::Config;
-use crate::job::window::{Stay, Window};
-use crate::sites::SLOW_SHARE;
+use super::scheduler;
+use super::stream::JobStream;
 
 /// The delay before lanes move after the workers change. Several workers often start or stop
 /// together.
 const REBALANCE_DELAY: Duration = Duration::from_millis(300);
-/// How often jobs are moved to the slow window.
-const MOVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The lanes that this worker owns, and their pull tasks.
+/// The lanes that this worker owns, and their tasks.
 pub(crate) struct OwnedLanes {
     queue: Queue,
     leases: JobLeases,
     intake: Arc<Intake>,
-    /// The most jobs in the windows of all streams together.
-    window: usize,
-    /// The most bytes in the windows of all streams together.
-    window_bytes: u64,
-    /// The slow window.
-    slow: Window,
     owned: Vec<Lane>,
-    /// What happens to slow jobs in a provider's own lane.
-    own_lane_stay: Stay,
-    /// Stops the current pull tasks.
-    pulling: Shutdown,
+    /// Stops the tasks of these lanes.
+    end: Shutdown,
     tasks: Tasks,
 }
 
@@ -45,24 +33,13 @@ impl OwnedLanes {
         queue: &Queue,
         leases: JobLeases,
         intake: Arc<Intake>,
-        config: &Config,
         tasks: &Tasks,
     ) -> Self {
-        Self {
-            queue: queue.clone(),
-            leases,
-            window: config.window - config.window / SLOW_SHARE,
-            window_bytes: config.window_bytes.0 - config.window_bytes.0 / SLOW_SHARE as u64,
-            slow: intake.sites.slow(),
-            intake,
-            owned: Vec::new(),
-            own_lane_stay: Stay::Unbounded,
-            pulling: tasks.shutdown().child(),
-            tasks: tasks.clone(),
-        }
+        let end = tasks.shutdown().child();
+        Self { queue: queue.clone(), leases, intake, owned: Vec::new(), end, tasks: tasks.clone() }
     }
 
-    /// Pulls this worker's lanes until shutdown, and rebalances when `members` change.
+    /// Works on this worker's lanes until shutdown, and rebalances when `members` change.
     pub(crate) async fn run(mut self, members: Arc<Members>) -> anyhow::Result<()> {
         let mut alive = members.alive();
         while !self.tasks.shutdown().is_requested() {
@@ -70,7 +47,6 @@ impl OwnedLanes {
             self.rebalance(members.own_id(), &workers);
             tokio::select! {
                 changed = alive.changed() => changed.context("follow the other workers")?,
-                () = self.pools_changed() => {}
                 () = self.tasks.shutdown().requested() => break,
             }
             tokio::time::sleep(REBALANCE_DELAY).await;
@@ -79,106 +55,40 @@ impl OwnedLanes {
         Ok(())
     }
 
-    /// With several pools, the jobs of one must not fill the window of a provider's own lane. So they are postponed.
-    fn wanted_stay(&self) -> Stay {
-        if self.intake.sources.pools().has_one_pool() { Stay::Unbounded } else { Stay::Bounded }
-    }
-
-    /// Resolves when the pull tasks no longer fit the pools.
-    async fn pools_changed(&self) {
-        while self.wanted_stay() == self.own_lane_stay {
-            tokio::time::sleep(MOVE_INTERVAL).await;
-        }
-    }
-
-    /// Pulls exactly the lanes that the worker `own` owns among `workers`. Pulled jobs stay in
-    /// progress, except those that `Sites::give_back_provider_lane_jobs` returns. An unreachable
-    /// stream does not block other streams.
+    /// Works on exactly the lanes that the worker `own` owns among `workers`. Pulled jobs stay in progress.
     fn rebalance(&mut self, own: &str, workers: &BTreeSet<String>) {
-        let owned = self.queue.lanes().owned_by(own, workers);
-        let lanes: Vec<Lane> = owned.into_iter().cloned().collect();
-        let stay = self.wanted_stay();
-        if lanes == self.owned && stay == self.own_lane_stay {
+        let lanes = self.queue.lanes().owned_by(own, workers);
+        if lanes == self.owned {
             return;
         }
-        self.own_lane_stay = stay;
-        self.pulling.request();
-        self.pulling = self.tasks.shutdown().child();
-        self.intake.sites.give_back_provider_lane_jobs();
-        self.pull(self.pullers(&lanes));
-        self.recall(&lanes);
-        let names: Vec<&str> = lanes.iter().map(Lane::key).collect();
-        let names = names.join(" ");
+        self.end.request();
+        self.end = self.tasks.shutdown().child();
+        self.intake.window.set_lanes(lanes.len());
+        for lane in &lanes {
+            Class::ALL.into_iter().for_each(|class| self.start(*lane, class));
+        }
+        let names = Vec::from_iter(lanes.iter().map(Lane::to_string)).join(" ");
         tracing::info!(workers = workers.len(), lanes = names, "lanes assigned to this worker");
         self.owned = lanes;
     }
 
-    /// A puller for each stream of `lanes`, with the policy for its slow jobs.
-    fn pullers(&self, lanes: &[Lane]) -> Vec<(Puller, Stay)> {
-        let mut pullers = Vec::new();
-        for lane in lanes {
-            let stay = match lane.owner() {
-                Some(_) => self.own_lane_stay,
-                None => Stay::Bounded,
-            };
-            for class in Class::ALL {
-                for &stage in lane.stages() {
-                    let puller = self.queue.puller(lane, class, stage, &self.leases);
-                    pullers.push((puller, stay));
-                }
-            }
-        }
-        pullers
-    }
-
-    /// Recalls the postponed jobs of `lanes`, and makes those in their calendars due, until the lanes change.
-    fn recall(&self, lanes: &[Lane]) {
-        for lane in lanes.iter().filter(|lane| lane.stages().contains(&Stage::Deferred)) {
-            for class in Class::ALL {
-                let waitlists = self.intake.publisher.waitlists(lane, class);
-                let recalling = recall::run(waitlists, Arc::clone(self.intake.sites.recalls()));
-                let calendar = self.intake.publisher.calendar(lane, class);
-                let end = self.pulling.clone();
-                self.tasks.spawn_vital("recall", async move {
-                    tokio::select! {
-                        () = recalling => {}
-                        () = calendar.keep() => {}
-                        () = end.requested() => {}
-                    }
-                    Ok(())
-                });
-            }
-        }
-    }
-
-    /// Runs each puller with an equal share of the window until the lanes change.
-    fn pull(&self, pullers: Vec<(Puller, Stay)>) {
-        let streams = pullers.len().max(1);
-        let jobs = self.window / streams;
-        let bytes = self.window_bytes / streams as u64;
-        let mut windows = Vec::new();
-        for (puller, stay) in pullers {
-            let window = Window::new(jobs, bytes, stay);
-            windows.push(window.clone());
+    /// Each stream has its own task, so an unreachable one does not block the others.
+    fn start(&self, lane: Lane, class: Class) {
+        for stage in Stage::ALL {
+            let puller = self.queue.puller(lane, class, stage, &self.leases);
             let intake = Arc::clone(&self.intake);
-            let tasks = self.tasks.clone();
-            let end = self.pulling.clone();
-            self.tasks.spawn_vital("pull", stream::run(puller, window, intake, tasks, end));
+            let stream =
+                JobStream { lane, class, stage, puller, intake, tasks: self.tasks.clone() };
+            self.tasks.spawn_vital("pull", stream.run(self.end.clone()));
         }
-        let moving = move_slow_jobs(windows, self.slow.clone(), self.pulling.clone());
-        self.tasks.spawn("move slow jobs", moving);
-    }
-}
-
-/// Moves slow jobs from `windows` to `slow`, every second until `end`.
-async fn move_slow_jobs(windows: Vec<Window>, slow: Window, end: Shutdown) {
-    while !end.is_requested() {
-        for window in &windows {
-            window.move_slow_jobs(&slow);
-        }
-        tokio::select! {
-            () = end.requested() => {}
-            () = tokio::time::sleep(MOVE_INTERVAL) => {}
-        }
+        let scheduling = scheduler::run(lane, class, Arc::clone(&self.intake));
+        let end = self.end.clone();
+        self.tasks.spawn_vital("schedule", async move {
+            tokio::select! {
+                () = scheduling => {}
+                () = end.requested() => {}
+            }
+            Ok(())
+        });
     }
 }

@@ -1,107 +1,84 @@
-//! Pulls the jobs of one stream into its window.
+//! Pulls the jobs of one stream into the window.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt as _;
-use queue::{Pulled, PulledMessage, Puller, QueueError, ScheduledBatch};
+use model::Class;
+use queue::{Lane, Puller, QueueError, Stage};
 use runtime::{Shutdown, Tasks};
 
 use super::intake::Intake;
-use crate::job::window::{Occupancy, Permits, Window};
 
 /// The pause after a pull that failed.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The most jobs of one pull.
 const MAX_PULL: usize = 250;
 
-/// Pulls until `end`. `window` limits the jobs in progress.
-pub(crate) async fn run(
-    puller: Puller,
-    window: Window,
-    intake: Arc<Intake>,
-    tasks: Tasks,
-    end: Shutdown,
-) -> anyhow::Result<()> {
-    let mut is_flowing = false;
-    loop {
-        let permits = tokio::select! {
-            biased;
-            () = end.requested() => return Ok(()),
-            permits = window.permits(MAX_PULL) => permits,
-        };
-        // A pull is read to its end even after `end`, so its jobs return to the queue at once and
-        // not after `ack_wait`.
-        //
-        // After an empty pull, lift the byte limit: a message above it would block all messages
-        // behind it.
-        let bytes = if is_flowing { permits.free_bytes() } else { usize::MAX };
-        match pull(&puller, bytes, permits, &intake, &tasks).await {
-            Ok(received) => is_flowing = received > 0,
-            Err(error) => {
-                tracing::warn!(stream = puller.stream(), %error, "pull failed, trying again");
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
-    }
+/// One stream of a lane that this worker owns.
+pub(crate) struct JobStream {
+    pub(crate) lane: Lane,
+    pub(crate) class: Class,
+    pub(crate) stage: Stage,
+    pub(crate) puller: Puller,
+    pub(crate) intake: Arc<Intake>,
+    pub(crate) tasks: Tasks,
 }
 
-/// Pulls once, limited by `permits` and `bytes`. Returns the number of NATS messages.
-async fn pull(
-    puller: &Puller,
-    bytes: usize,
-    mut permits: Permits,
-    intake: &Arc<Intake>,
-    tasks: &Tasks,
-) -> Result<usize, QueueError> {
-    let messages = puller.messages(permits.count());
-    let mut batch = std::pin::pin!(puller.pull(messages, bytes).await?);
-    let mut received = 0;
-    while let Some(pulled) = batch.next().await {
-        let pulled = match pulled {
-            Ok(pulled) => pulled,
-            // A pull that reaches its byte limit also ends with an error.
-            Err(_) if received > 0 => break,
-            Err(error) => return Err(error),
-        };
-        received += 1;
-        match pulled {
-            PulledMessage::Job(job) => admit(job, &mut permits, intake, tasks).await,
-            PulledMessage::ReadyBatch(jobs) => {
-                for job in jobs {
-                    admit(job, &mut permits, intake, tasks).await;
+impl JobStream {
+    /// Pulls until `end`, as far as the window has room.
+    pub(crate) async fn run(self, end: Shutdown) -> anyhow::Result<()> {
+        let mut is_flowing = false;
+        loop {
+            let (jobs, bytes) = tokio::select! {
+                biased;
+                () = end.requested() => return Ok(()),
+                room = self.room() => room,
+            };
+            // A pull is read to its end even after `end`, so its jobs return to the queue at once and
+            // not after `ack_wait`.
+            //
+            // After an empty pull, lift the byte limit: a message above it would block all messages
+            // behind it.
+            match self.pull(jobs.min(MAX_PULL), if is_flowing { bytes } else { usize::MAX }).await {
+                Ok(received) => is_flowing = received > 0,
+                Err(error) => {
+                    tracing::warn!(stream = self.puller.stream(), %error, "pull failed, trying again");
+                    tokio::time::sleep(PAUSE).await;
                 }
             }
-            PulledMessage::ScheduledBatch(batch) => {
-                unpack(batch, &mut permits, intake, tasks).await
-            }
         }
     }
-    Ok(received)
-}
 
-/// Waits for room in the window, then passes the job to intake.
-async fn admit(job: Pulled, permits: &mut Permits, intake: &Arc<Intake>, tasks: &Tasks) {
-    let occupancy = permits.occupy(job.payload.len()).await;
-    spawn_intake(job, occupancy, intake, tasks);
-}
+    async fn room(&self) -> (usize, usize) {
+        self.intake.window.room(self.lane, self.class, self.stage).await
+    }
 
-/// Passes the jobs of a batch to intake. Waits for room for all of them, because they are unpacked
-/// together.
-async fn unpack(batch: ScheduledBatch, permits: &mut Permits, intake: &Arc<Intake>, tasks: &Tasks) {
-    let bytes: Vec<usize> = batch.jobs().map(Bytes::len).collect();
-    let occupancies = permits.occupy_together(&bytes).await;
-    let intake = Arc::clone(intake);
-    let intake_tasks = tasks.clone();
-    tasks.spawn("unpack", async move {
-        for (job, occupancy) in intake.unpack(batch).await.into_iter().zip(occupancies) {
-            spawn_intake(job, occupancy, &intake, &intake_tasks);
+    /// Pulls once, and passes each job to intake. Returns the number of NATS messages.
+    async fn pull(&self, jobs: usize, bytes: usize) -> Result<usize, QueueError> {
+        let mut messages =
+            std::pin::pin!(self.puller.pull(self.puller.messages(jobs), bytes).await?);
+        let mut received = 0;
+        let mut pulled = 0;
+        while let Some(message) = messages.next().await {
+            let message = match message {
+                Ok(message) => message,
+                // A pull that reaches its byte limit also ends with an error.
+                Err(_) if received > 0 => break,
+                Err(error) => return Err(error),
+            };
+            // The messages have more jobs than earlier ones.
+            if pulled >= jobs {
+                self.room().await;
+            }
+            received += 1;
+            pulled += message.len();
+            for job in message {
+                let occupancy = self.intake.window.occupy(self.lane, self.class, &job);
+                let intake = Arc::clone(&self.intake);
+                self.tasks.spawn("intake", async move { intake.take(job, occupancy).await });
+            }
         }
-    });
-}
-
-fn spawn_intake(job: Pulled, occupancy: Occupancy, intake: &Arc<Intake>, tasks: &Tasks) {
-    let intake = Arc::clone(intake);
-    tasks.spawn("intake", async move { intake.take(job, occupancy).await });
+        Ok(received)
+    }
 }

@@ -45,7 +45,7 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedCo
     let connecting =
         connector.connect_within(&site.route, &exchangers, site.transport, &mut permits);
     let connected = tokio::select! {
-        connected = track_slow_connect(site, connecting) => connected,
+        connected = track_connect(site, connecting) => connected?,
         // `Sites` returns the waiting jobs to the queue.
         () = sender.shutdown().requested() => return None,
     };
@@ -127,15 +127,17 @@ impl Admission for Permits<'_> {
     }
 }
 
-/// Waits for `connecting`. After [`SLOW_CONNECT`], counts the session as slow to connect.
-async fn track_slow_connect<T>(site: &Site, connecting: impl Future<Output = T>) -> T {
+/// Waits for `connecting`. After [`SLOW_CONNECT`], counts the session as slow to connect, and gives up if no job is left
+/// for it. Otherwise the sessions for dead hosts would outlive their jobs, and have no bound.
+async fn track_connect<T>(site: &Site, connecting: impl Future<Output = T>) -> Option<T> {
     tokio::pin!(connecting);
-    tokio::select! {
-        biased;
-        connected = &mut connecting => connected,
-        () = tokio::time::sleep(SLOW_CONNECT) => {
-            let _slow = site.count_session(SessionState::SlowToConnect);
-            connecting.await
+    let _connecting = site.count_session(SessionState::Connecting);
+    let mut slow: Option<_> = None;
+    loop {
+        match timeout(SLOW_CONNECT, &mut connecting).await {
+            Ok(connected) => return Some(connected),
+            Err(_) if !site.has_waiting() => return None,
+            Err(_) => slow = slow.or_else(|| Some(site.count_session(SessionState::SlowToConnect))),
         }
     }
 }
@@ -167,7 +169,7 @@ async fn is_about_source(
 /// Otherwise each waiting job is settled with a failed attempt.
 ///
 /// Of a backlog, only one job is deferred. The others wait for the next probe, and not for their own retries: so they
-/// cost nothing while the site is down, and leave as soon as it is back (ADR 73).
+/// cost nothing while the site is down, and leave as soon as it is back (ADR 90).
 fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
     site.not_connected();
     if site.has_other_sessions() {

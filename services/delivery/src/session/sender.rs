@@ -24,6 +24,7 @@ use crate::message::bodies::Bodies;
 use crate::message::body_cache::BodyCache;
 use crate::message::own_copy::Copier;
 use crate::message::signatures::Signatures;
+use crate::session::cpu::Cpu;
 use crate::settle::{CompletionSignal, Settler};
 
 /// The shared parts that sessions need to send mail. One per worker.
@@ -37,6 +38,7 @@ pub(crate) struct Sender {
     pub(crate) screen: Screen,
     pub(crate) bodies: Bodies,
     pub(crate) copier: Copier,
+    pub(crate) cpu: Cpu,
     pub(crate) hook: Option<Arc<dyn Hook>>,
     pub(crate) send_locks: SendLocks,
     pub(crate) poison: PoisonGuard,

@@ -1,139 +1,143 @@
-//! The jobs of a site that are postponed, and those that were recalled for it (ADR 73).
+//! Decides what the jobs of a site wait for, and which of them leave for a waitlist (docs/scheduler.md).
+//!
+//! A site is slow if a job has waited for it for [`PATIENCE`]. Its jobs then count against the buffer for their cause,
+//! and those without room there return to the queue without an attempt. A site is not slow while its jobs wait because the
+//! worker is short of CPU: moving them would only add work (ADR 56).
 
-use std::time::Duration;
-
-use model::Class;
-use queue::{Tag, Waitlist};
+use queue::{Cause, Tag};
 use tokio::time::Instant;
 
-use super::Site;
+use super::claim::SiteSource;
 use super::worker_waits::Bottleneck;
+use super::{Site, State};
+use crate::config::Transport;
 use crate::job::ActiveJob;
-use crate::job::recalled::{KEPT_SECONDS, Recalled};
+use crate::window::PATIENCE;
+
+/// The destinations that the jobs of a site can wait for, from the narrowest to the widest.
+///
+/// Thousands of sites can wait for one provider or pool. With a waitlist each, they would need too much of the window.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Causes {
+    site: Cause,
+    /// For unproven domains, and for proven ones: anybody can make up domains with the MX hosts of a provider.
+    provider: [Cause; 2],
+    pool: Cause,
+}
+
+impl Causes {
+    pub(super) fn of(site: &routing::Site, sources: &[SiteSource], transport: Transport) -> Self {
+        let paths: Vec<_> = sources.iter().map(|one| &one.path).collect();
+        let names: Vec<_> = sources.iter().map(|one| one.outlet.name()).collect();
+        let provider = |is_proven| Cause::Destination(Tag::of(&("provider", &paths, is_proven)));
+        Self {
+            site: Cause::Destination(Tag::of(&("site", site.as_str(), transport, &paths))),
+            provider: [false, true].map(provider),
+            pool: Cause::Destination(Tag::of(&("pool", names))),
+        }
+    }
+}
+
+/// What the site as a whole waits for.
+#[derive(Debug, Clone, Copy)]
+struct Condition {
+    /// A large site has its own waitlists, so that its mail need not be sorted again when it fails or recovers.
+    is_large: bool,
+    is_pool_down: bool,
+    is_unanswered: bool,
+}
 
 impl Site {
-    /// Measures the send rate. Returns whether the site is slow, unless it has only jobs that cannot be postponed. Call it
-    /// once a second.
-    pub(crate) fn measure(&self) -> bool {
+    /// Decides whether a job that has just come may wait here. If not, returns the cause of its waitlist.
+    pub(crate) fn turn_away(&self, active: &ActiveJob) -> Option<Cause> {
+        let ActiveJob { job, occupancy, is_proven, .. } = active;
         let mut state = self.lock();
-        let taken = state.taken;
-        let oldest = state.waiting.oldest();
-        let now = Instant::now();
-        state.postponing.measure(taken, now);
-        if state.sessions.measure_bottleneck(now) == Bottleneck::Worker {
-            state.postponing.start_over(now);
+        if state.sessions.bottleneck() == Bottleneck::Worker {
+            return None;
         }
-        let waiting = state.waiting.len();
-        let has_none_to_postpone = waiting > 0 && state.waiting.postponable() == 0;
-        state.postponing.update(oldest, waiting, now) && !has_none_to_postpone
+        let is_connected = state.sessions.connections() > 0;
+        let cause = self.cause(active, self.condition(&state));
+        let waited_for = occupancy.cause();
+        // A job that was promoted to try its MX hosts must get the chance.
+        if waited_for == Some(cause)
+            || waited_for == Some(Cause::Connection) && !is_connected && cause != self.causes.site
+        {
+            occupancy.release_admission();
+            return None;
+        }
+        let refusal = if occupancy.has_backlog(&job.tenant, cause) {
+            (!occupancy.wait_for(&job.tenant, cause)).then_some(cause)
+        } else {
+            occupancy.proceed();
+            (!is_proven && occupancy.has_too_many_stalled(&job.tenant)).then_some(Cause::Connection)
+        };
+        state.turned_away += usize::from(refusal.is_some());
+        refusal
     }
 
-    /// Whether the site is known to be slow.
-    pub(crate) fn is_slow(&self) -> bool {
-        self.lock().postponing.is_slow(Instant::now())
-    }
-
-    /// How many jobs the site sends in a few seconds.
-    pub(crate) fn needed_jobs(&self) -> usize {
-        (self.jobs_per_second() * KEPT_SECONDS) as usize
-    }
-
-    /// Sets how many jobs the site keeps: as many as it needs. The number is limited to `min..=max`,
-    /// and then to the jobs of average size that fit into `bytes`. One job always fits.
-    pub(crate) fn set_share(&self, min: usize, max: usize, bytes: u64) {
-        let needed = self.needed_jobs();
+    /// Measures the site. If it is slow, removes the jobs that have no room in their buffers, each with the cause of its
+    /// waitlist. Call it once a second.
+    pub(crate) fn shed(&self) -> Vec<(ActiveJob, Cause)> {
         let mut state = self.lock();
-        let size = state.waiting.memory().checked_div(state.waiting.len() as u64);
-        let fit = size.and_then(|size| bytes.checked_div(size));
-        let fit = fit.map_or(usize::MAX, |fit| fit.max(1) as usize);
-        state.share = needed.max(min).min(max).min(fit);
-    }
-
-    /// Whether the site will send all waiting jobs `within` that time. Always false while it
-    /// postpones jobs, because it then gets more than it sends.
-    pub(crate) fn catches_up(&self, within: Duration) -> bool {
-        let state = self.lock();
-        let capacity = state.postponing.jobs_per_second() * within.as_secs_f64();
-        state.postponing.postponed() == 0 && state.waiting.len() as f64 <= capacity
-    }
-
-    /// Removes the jobs above the site's share, the oldest first. Logs it once each time that the site becomes slow.
-    pub(crate) fn shed(&self) -> Vec<ActiveJob> {
-        let mut state = self.lock();
-        let share = state.share;
-        let shed = state.waiting.shed(share);
-        let begins = !shed.is_empty() && state.postponing.postponed() == 0;
-        state.postponing.count_postponed(shed.len(), Instant::now());
-        drop(state);
-        if begins {
+        let now = Instant::now();
+        let taken = state.taken;
+        state.send_rate.measure(taken, now);
+        if state.sessions.measure_bottleneck(now) == Bottleneck::Worker {
+            state.worker_was_slow_at = Some(now);
+        }
+        let oldest = state.waiting.firsts().map(|(_, first)| first.since).min();
+        if oldest
+            .and(oldest.max(state.worker_was_slow_at))
+            .is_none_or(|since| now < since + PATIENCE)
+        {
+            return Vec::new();
+        }
+        let mut condition = self.condition(&state);
+        condition.is_unanswered |= state.sessions.are_only_connecting();
+        let mut causes = Vec::new();
+        let shed = state.waiting.take(|queued| {
+            let cause = self.cause(&queued.active, condition);
+            let must_leave = !queued.active.occupancy.wait_for(&queued.active.job.tenant, cause);
+            causes.extend(must_leave.then_some(cause));
+            must_leave
+        });
+        if state.turned_away <= self.large && state.turned_away + shed.len() > self.large {
             tracing::info!(provider = %self.provider(), "site is slow, jobs postponed");
         }
-        shed
-    }
-
-    /// The thing that jobs wait for if they are postponed now. A large site has its own waitlists, so that they need not
-    /// be sorted again if it fails.
-    pub(crate) fn cause(&self) -> Tag {
-        let state = self.lock();
-        if state.postponing.postponed() > self.small_backlog {
-            self.causes.site
-        } else if self.pool.is_down() {
-            self.causes.pool
-        } else if state.sessions.are_failing(Instant::now()) {
-            self.causes.site
-        } else {
-            self.causes.provider
-        }
-    }
-
-    /// The waitlist and class of the next job, if the site waits for its first connection with the mail of one tenant.
-    pub(crate) fn in_line_for(&self) -> Option<(Waitlist, Class)> {
-        let state = self.lock();
-        let class = state.waiting.next_class().filter(|_| state.sessions.connections() == 0)?;
-        let tenant = state.waiting.sole_tenant(class)?.clone();
-        drop(state);
-        Some((Waitlist::new(self.cause(), &tenant), class))
-    }
-
-    /// The causes that jobs can wait for here. A job that was recalled for another one must not hold up its waitlist.
-    fn current_causes(&self) -> [Option<Tag>; 3] {
-        let is_failing = self.lock().sessions.are_failing(Instant::now());
-        let causes = self.causes;
-        [
-            Some(causes.site),
-            Some(causes.provider).filter(|_| !is_failing),
-            Some(causes.pool).filter(|_| self.pool.is_down()),
-        ]
-    }
-
-    /// Whether a recalled job still waits for the same cause if it waits here.
-    pub(crate) fn keeps(&self, recalled: &Recalled) -> bool {
-        self.current_causes().contains(&Some(recalled.cause()))
-    }
-
-    /// Turns recalled jobs into ordinary ones, which can be postponed: those that wait for something else by now, and
-    /// those that are too many.
-    pub(crate) fn release_recalled(&self) {
-        let state = self.lock();
-        if state.waiting.len() == state.waiting.postponable() {
-            return;
-        }
-        drop(state);
-        let causes = self.current_causes();
-        let is_released = |recalled: &Recalled| {
-            !causes.contains(&Some(recalled.cause())) || recalled.release_if_excess()
-        };
-        for mut active in self.take(|active| active.recalled.as_ref().is_some_and(is_released)) {
-            active.recalled = None;
-            self.push_back(active);
-        }
+        state.turned_away += shed.len();
+        shed.into_iter().map(|queued| queued.active).zip(causes).collect()
     }
 
     /// Whether many jobs wait for this site, here or in the queue.
     pub(crate) fn has_backlog(&self) -> bool {
         let state = self.lock();
-        let mut recalled = state.waiting.iter().filter_map(|active| active.recalled.as_ref());
-        state.waiting.len().max(state.postponing.postponed()) > self.small_backlog
-            || recalled.any(|one| one.cause() == self.causes.site && one.has_backlog())
+        let mut firsts = state.waiting.firsts().map(|(_, first)| &first.active);
+        state.waiting.len() > 2 * self.large
+            || firsts.any(|first| first.occupancy.has_backlog(&first.job.tenant, self.causes.site))
+    }
+
+    fn condition(&self, state: &State) -> Condition {
+        Condition {
+            is_large: state.waiting.len() + state.turned_away > self.large,
+            is_pool_down: self.pool.is_down(),
+            is_unanswered: state.sessions.are_failing(Instant::now()),
+        }
+    }
+
+    fn cause(&self, active: &ActiveJob, condition: Condition) -> Cause {
+        let ActiveJob { job, occupancy, is_proven, .. } = active;
+        let Causes { site, provider, pool } = self.causes;
+        if condition.is_large
+            || occupancy.cause() == Some(site)
+            || occupancy.has_backlog(&job.tenant, site)
+        {
+            site
+        } else if condition.is_pool_down {
+            pool
+        } else if condition.is_unanswered {
+            if *is_proven { site } else { Cause::Connection }
+        } else {
+            provider[usize::from(*is_proven)]
+        }
     }
 }

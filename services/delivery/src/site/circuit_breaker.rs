@@ -2,7 +2,7 @@
 //! connection.
 //!
 //! Without this, every job of a backlog would open a connection to such a site. In the meantime its jobs wait, and
-//! are postponed if there are too many (ADR 11).
+//! are postponed if there are too many.
 
 use std::time::Duration;
 

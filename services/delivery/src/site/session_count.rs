@@ -27,6 +27,8 @@ pub(crate) struct Sessions {
     stalled: u32,
     /// When a session last stalled.
     stalled_at: Option<Instant>,
+    /// Sessions that have a slot, and no connection yet.
+    connecting: u32,
     /// Sessions that have been connecting for a long time.
     slow_to_connect: u32,
     /// When a message was last delivered.
@@ -34,6 +36,7 @@ pub(crate) struct Sessions {
     reachability: Reachability,
     circuit_breaker: CircuitBreaker,
     worker_waits: WorkerWaits,
+    bottleneck: Bottleneck,
 }
 
 /// The result of the latest connects. It limits the number of sessions.
@@ -51,6 +54,8 @@ enum Reachability {
 /// The states by which sessions are counted. A stalled session also counts as connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SessionState {
+    /// It has a slot, and no connection yet.
+    Connecting,
     /// It has a connection.
     Connected,
     /// Its current message takes long. The waiting jobs may need another session.
@@ -112,6 +117,7 @@ impl Sessions {
                 self.stalled += 1;
                 self.stalled_at = Some(now);
             }
+            SessionState::Connecting => self.connecting += 1,
             SessionState::SlowToConnect => self.slow_to_connect += 1,
             SessionState::WaitingForWorker => self.worker_waits.begin(now),
         }
@@ -122,6 +128,7 @@ impl Sessions {
         match state {
             SessionState::Connected => self.connected -= 1,
             SessionState::Stalled => self.stalled -= 1,
+            SessionState::Connecting => self.connecting -= 1,
             SessionState::SlowToConnect => self.slow_to_connect -= 1,
             SessionState::WaitingForWorker => self.worker_waits.end(Instant::now()),
         }
@@ -129,7 +136,18 @@ impl Sessions {
 
     /// What the connections have mostly waited for since the last call.
     pub(super) fn measure_bottleneck(&mut self, now: Instant) -> Bottleneck {
-        self.worker_waits.measure(self.connected, now)
+        self.bottleneck = self.worker_waits.measure(self.connected, now);
+        self.bottleneck
+    }
+
+    /// The result of the last measurement.
+    pub(super) fn bottleneck(&self) -> Bottleneck {
+        self.bottleneck
+    }
+
+    /// Whether connections are being made, and none is open.
+    pub(super) fn are_only_connecting(&self) -> bool {
+        self.connected == 0 && self.connecting > 0
     }
 
     /// Records a failed connect. If other sessions are connected, the site is still reachable, and

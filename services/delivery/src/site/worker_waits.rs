@@ -5,11 +5,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// What limits the speed of a site.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Bottleneck {
     /// The connections wait for the worker most of the time. It is short of CPU.
     Worker,
     /// They wait for the receiver or for a limit, or there are none.
+    #[default]
     Site,
 }
 

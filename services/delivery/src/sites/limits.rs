@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use model::Provider;
-use queue::Tag;
+use queue::{Cause, Tag};
 use throttle::Bottleneck;
 
 use super::Sites;
@@ -65,52 +64,45 @@ impl Sites {
         placement: Placement,
         mut active: ActiveJob,
     ) {
-        let cause = Tag::of(domain.scope());
-        active.recalled = active.recalled.take().filter(|recalled| recalled.cause() == cause);
-        active.occupancy.try_move_to(&self.slow);
+        let cause = Cause::Destination(Tag::of(domain.scope()));
         let this = self.clone();
         self.tasks.spawn("wait for a sending domain", async move {
-            let is_admitted = tokio::select! {
-                is_admitted = this.wait_for_domain(&domain, &placement, &active) => is_admitted,
+            let must_wait = tokio::select! {
+                must_wait = this.wait_for_domain(&domain, cause, &placement, &active) => must_wait,
                 () = this.tasks.shutdown().requested() => return active.give_back().await,
             };
-            active.recalled = None;
-            // The job must not leave from a source that its pool has lost during the wait.
-            let is_misplaced =
-                placement.pool.revision < this.pools_revision.load(Ordering::Relaxed);
-            let orders = this.sender.screen.orders.current();
-            match orders.suspended_for(&active.job, placement.route.provider()) {
-                Some(time) => this.postpone(active, time),
-                None if !is_admitted => this.postpone_until_recalled(active, cause),
-                None if is_misplaced => this.postpone(active, Duration::ZERO),
-                None => {
-                    active.has_domain_token = true;
-                    this.push(placement, active);
-                }
+            if let Some(cause) = must_wait {
+                return this.postpone(active, cause);
             }
+            active.occupancy.proceed();
+            // The job must not leave from a source that its pool has lost during the wait.
+            if placement.pool.revision < this.pools_revision.load(Ordering::Relaxed) {
+                return this.postpone(active, Cause::Turn);
+            }
+            active.has_domain_token = true;
+            this.push(placement, active);
         });
     }
 
-    /// Returns whether the job got a token. A recalled job waits as long as it is needed, so that it does not circle.
+    /// Waits for a token. Returns a cause if the job must wait in the queue instead, or has ended.
     async fn wait_for_domain(
         &self,
         domain: &LimitedDomain,
+        cause: Cause,
         placement: &Placement,
         active: &ActiveJob,
-    ) -> bool {
-        let domains = &self.limiter().domains;
+    ) -> Option<Cause> {
         let job = &*active.job;
         let screen = &self.sender.screen;
-        let Some(recalled) = &active.recalled else {
-            return domains.admit(domain, job.class, self.min_share()).await;
-        };
-        while !domains.token(domain, job.class).await {
-            let suspended = screen.orders.current().suspended_for(job, placement.route.provider());
-            if suspended.is_some() || screen.screen(job).is_some() || recalled.release_if_excess() {
-                return false;
+        while screen.screen(job).is_none() && active.occupancy.wait_for(&job.tenant, cause) {
+            let has_token = self.limiter().domains.token(domain, job.class).await;
+            let suspension =
+                screen.orders.current().suspension_of(job, Some(placement.route.provider()));
+            if has_token || suspension.is_some() {
+                return suspension;
             }
         }
-        true
+        Some(cause)
     }
 
     /// Whether all working sources of the site have used up a cap. That can last for a day.

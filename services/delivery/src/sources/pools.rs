@@ -202,11 +202,6 @@ impl Pools {
         self.pools.values().any(|pool| pool.outlet(source).is_some() && !pool.is_down())
     }
 
-    /// Whether all mail for a provider leaves from the same sources.
-    pub(crate) fn has_one_pool(&self) -> bool {
-        self.plan.has_one_pool()
-    }
-
     /// Finds the pool of `job`, and the route that this pool takes.
     pub(crate) async fn place(
         &self,

@@ -10,11 +10,10 @@ use access::refusal::{Reason, Refusal};
 use futures_util::future::join;
 use model::Class;
 use parking_lot::RwLock;
-use queue::{ClusterStatus, Extent, Publisher, Queue, SetupError};
+use queue::{ClusterStatus, Publisher, Queue, SetupError};
 use records::problems::{self, kinds};
 use runtime::{ServiceHealth, Shutdown};
 use telemetry::Gauge;
-use tokio::time::Instant;
 use tonic_health::server::HealthReporter;
 
 use self::growth::Growth;
@@ -24,11 +23,10 @@ use crate::problems::{MAX_STORAGE_USAGE, MAX_USAGE_FOR_BULK, storage_problem};
 /// How often the nats-servers are checked. A reconnect also triggers a check, and so does much new mail.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The minimum delay before a scan for overdue schedules. It is longer than nats-server's own lag
-/// in firing them.
-const REPUBLISH_DELAY: Duration = Duration::from_secs(15);
-/// How often all schedules are scanned without a cause.
-const WHOLE_SCAN_INTERVAL: Duration = Duration::from_secs(86_400);
+/// The pause before a search for lost tickets, and before it is tried again.
+const SEARCH_DELAY: Duration = Duration::from_secs(15);
+/// How often lost tickets are searched without a cause.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// The service names for gRPC health checks. The empty name means the whole server.
 const SERVICES: [&str; 3] = ["", "postrider.v1.Submission", "postrider.v1.Messages"];
@@ -254,39 +252,20 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, reporter: &Reporter) 
     readiness.update(&checked);
 }
 
-/// Republishes schedules that became due while the storage was full. At startup, scans only the beginning of each
-/// stream. Scans all whenever the storage has been full or unwritable, and once a day.
-pub(crate) async fn republish_overdue(publisher: Publisher, readiness: Readiness) {
-    // A schedule that has only just failed to fire is not overdue yet, so scan twice.
-    let mut extent = Extent::Beginning;
-    let mut scans_left = 2;
+/// Finds waiting mail without a ticket: at the start, whenever the storage has been full or unwritable, and once a day.
+pub(crate) async fn replace_lost_tickets(publisher: Publisher, readiness: Readiness) {
     loop {
-        let mut pause = REPUBLISH_DELAY;
-        while scans_left > 0 {
-            // Also scan while the storage is nearly full: overdue schedules may be the cause.
-            readiness.wait_for(&[State::Ready, State::FullForBulk, State::Full]).await;
-            tokio::time::sleep(pause).await;
-            let is_full = readiness.get() == State::Full;
-            let began = Instant::now();
-            if is_full {
-                extent = Extent::Whole;
+        readiness.wait_for(&[State::Ready, State::FullForBulk]).await;
+        tokio::time::sleep(SEARCH_DELAY).await;
+        match publisher.replace_lost_tickets().await {
+            Ok(replaced) => tracing::info!(replaced, "looked for lost tickets"),
+            Err(error) => {
+                tracing::debug!(%error, "search for lost tickets failed, trying later");
+                continue;
             }
-            match publisher.republish_overdue(extent).await {
-                Ok(schedules) => {
-                    scans_left = if is_full { 2 } else { scans_left - 1 };
-                    tracing::info!(schedules, "looked for overdue schedules");
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "scan for overdue schedules failed, trying later")
-                }
-            }
-            // With many schedules a scan is slow. Limit the load on nats-server.
-            pause = REPUBLISH_DELAY.max(10 * began.elapsed());
         }
         let full = readiness.wait_for(&[State::Full, State::Unwritable]);
-        let was_full = tokio::time::timeout(WHOLE_SCAN_INTERVAL, full).await.is_ok();
-        extent = Extent::Whole;
-        scans_left = if was_full { 2 } else { 1 };
+        let _ = tokio::time::timeout(SEARCH_INTERVAL, full).await;
     }
 }
 

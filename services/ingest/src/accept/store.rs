@@ -2,7 +2,6 @@
 
 mod body;
 pub(crate) mod copy_memory;
-pub(crate) mod lane_chooser;
 pub(super) mod published;
 
 use access::refusal::Refusal;
@@ -10,7 +9,7 @@ use api::v1::SubmittedRecipient;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use model::{Address, Event, EventKind, Job, Sabotage, Timestamp};
-use queue::{Batching, QueueError, Stage};
+use queue::{Batching, Cause, QueueError, Stage};
 use telemetry::{OpenSpan, SpanKind};
 
 use self::body::numbered;
@@ -72,7 +71,7 @@ impl Acceptor {
         self.readiness.count(size(job));
         match job.send_at {
             Some(at) => self.schedule(job, at, earlier, copies).await?,
-            None => self.make_ready(job, earlier, copies).await?,
+            None => self.submit_job(job, earlier, copies).await?,
         }
         let accepted = Event {
             next_attempt_at: job.send_at,
@@ -91,63 +90,53 @@ impl Acceptor {
         earlier: EarlierCall,
         copies: &Copies<'_>,
     ) -> Result<(), QueueError> {
-        let publisher = &self.publisher;
-        let to = job.destination();
-        let lane = self.lanes.regular_lane(job);
-        let stream = lane.stream(job.class, Stage::Deferred);
-        let _permit = copies.acquire(size(job), stream).await;
+        let _permit = copies.acquire(size(job), self.stream_of(job, Stage::Waiting)).await;
         let payload = api::encode_job(job).into();
         let batching = match earlier {
             EarlierCall::Unknown => Batching::Single,
             EarlierCall::None | EarlierCall::Accepted => Batching::Allowed,
         };
-        let storing = publisher.schedule(job.class, to, job.id, at, payload, batching);
+        let storing = self.publisher.wait(job.into(), Cause::Time, at, payload, batching);
         let stored = Box::pin(storing).await;
         stored.map_err(QueueError::for_scheduled_job)
     }
 
-    /// Publishes the job to its lane, or to an overflow lane.
-    async fn make_ready(
+    /// Stores a job that may leave at once. The queue decides whether it is ready, or waits for its turn.
+    async fn submit_job(
         &self,
         job: &Job,
         earlier: EarlierCall,
         copies: &Copies<'_>,
     ) -> Result<(), QueueError> {
-        let lane = match earlier {
-            EarlierCall::Unknown => self.lanes.regular_lane(job),
-            EarlierCall::None | EarlierCall::Accepted => self.lanes.choose(job),
-        };
         let weight = copies.weight(job.class, size(job));
-        let _permit = copies.acquire(weight, lane.stream(job.class, Stage::Ready)).await;
+        let _permit = copies.acquire(weight, self.stream_of(job, Stage::Ready)).await;
         if Sabotage::AnswerBeforeStored.is_on() {
-            self.make_ready_detached(job);
+            self.make_ready_detached(job.clone());
             return Ok(());
         }
-        let class = job.class;
-        let to = job.destination();
         let publisher = &self.publisher;
         let payload = Bytes::from(api::encode_job(job));
-        // An earlier call may have put the job into an overflow lane, so this can create a
-        // duplicate. Workers check the completion record before they send a repeated job or one
-        // from an overflow lane.
+        // Only the ready stream deduplicates a job without Redis. If an earlier call has made it wait, this creates a
+        // duplicate, and workers check the completion record before they send either.
         match earlier {
-            EarlierCall::Unknown => publisher.ready_again(lane, class, to, job.id, payload).await,
+            EarlierCall::Unknown => publisher.ready_again(job.into(), payload).await,
             EarlierCall::None | EarlierCall::Accepted => {
-                publisher.ready(lane, class, to, job.id, payload).await
+                publisher.submit(job.into(), job.expires_at, payload).await
             }
         }
     }
 
+    fn stream_of(&self, job: &Job, stage: Stage) -> String {
+        self.publisher.lanes().lane(job.destination(), job.id).stream(job.class, stage)
+    }
+
     /// Sabotage: publishes the job in the background and ignores the result.
     #[allow(clippy::disallowed_methods, reason = "sabotage: a detached task")]
-    fn make_ready_detached(&self, job: &Job) {
+    fn make_ready_detached(&self, job: Job) {
         let publisher = self.publisher.clone();
-        let lane = self.lanes.choose(job).clone();
-        let class = job.class;
-        let to = job.destination().clone();
-        let id = job.id;
-        let payload = api::encode_job(job).into();
-        tokio::spawn(async move { publisher.ready(&lane, class, &to, id, payload).await });
+        tokio::spawn(
+            async move { publisher.ready((&job).into(), api::encode_job(&job).into()).await },
+        );
     }
 }
 

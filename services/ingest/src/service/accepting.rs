@@ -21,7 +21,6 @@ use crate::accept::links::Links;
 use crate::accept::quotas::QuotaMeter;
 use crate::accept::readiness::{Readiness, Reporter};
 use crate::accept::store::copy_memory::CopyMemory;
-use crate::accept::store::lane_chooser::LaneChooser;
 use crate::accept::unsubscribe::MissingLinks;
 use crate::accept::{Acceptor, readiness};
 use crate::bounce_mail::Bouncer;
@@ -41,8 +40,6 @@ pub(super) async fn agent(
     let alignment = Alignment::new(directory.clone(), &config);
     let quotas = quotas(deps, directory.clone(), tasks);
     let events = records::event_recorder(&deps.queue, tasks);
-    let (backlogs, ask_backlogs) = deps.queue.backlogs();
-    tasks.keep("follow the queue", ask_backlogs);
     let bodies = deps.queue.bodies().await.context("open the store of bodies")?;
     let large = readiness.large_tenants.clone();
     let configured = config.api_keys.values().cloned().collect();
@@ -55,7 +52,6 @@ pub(super) async fn agent(
     let acceptor = Acceptor {
         config: Arc::new(config),
         memory: Arc::clone(memory),
-        lanes: LaneChooser::new(deps.queue.lanes().clone(), backlogs),
         publisher: deps.queue.publisher(),
         bodies,
         copy_memory: CopyMemory::new(memory.copy_budget(), deps.queue.lanes()),
@@ -144,8 +140,8 @@ pub(super) fn readiness(
         tasks.shutdown().clone(),
     );
     tasks.keep_draining("watch readiness", watch);
-    let republish_overdue = readiness::republish_overdue(deps.queue.publisher(), readiness.clone());
-    tasks.keep("republish overdue schedules", republish_overdue);
+    let search = readiness::replace_lost_tickets(deps.queue.publisher(), readiness.clone());
+    tasks.keep("replace lost tickets", search);
     readiness
 }
 

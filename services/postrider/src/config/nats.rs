@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{ByteSize, parse_duration, parse_nonzero_duration};
+use model::{ByteSize, Domain, parse_duration, parse_nonzero_duration};
 use queue::{Queue, Settings, SetupError, SyncPolicy};
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use super::own_lanes::{self, RawOwnLanes};
 
 /// The number of lanes if none is configured, except on one machine.
 const CLUSTER_LANES: u32 = 4;
@@ -42,9 +40,9 @@ pub struct RawNats {
     /// Drain the queue before you reduce it: Postrider refuses to start if a removed lane still
     /// holds mail.
     pub lanes: u32,
-    /// Providers with their own lanes. Use this only for the few providers that receive much of your mail: every lane
-    /// has four streams, and every stream takes a part of `delivery.window`. Use the same value in every process.
-    pub own_lanes: Vec<RawOwnLanes>,
+    /// Recipients' domains whose mail is spread over all lanes, so that all workers send it, such as ["gmail.com"]. Any
+    /// other domain has one lane. List a domain only if one worker is too slow for it. Use the same value in every process.
+    pub spread_domains: Vec<String>,
     /// The storage limit for events. The oldest are removed first. At most a quarter of the smallest server's
     /// `max_file_store`. Mail has no limit of its own, and can use the rest.
     pub event_bytes: String,
@@ -64,7 +62,7 @@ impl Default for RawNats {
             ordered_disks: false,
             replicas: 1,
             lanes: 0,
-            own_lanes: Vec::new(),
+            spread_domains: Vec::new(),
             event_bytes: "2GiB".into(),
             event_age: "7d".into(),
             ack_wait: "30s".into(),
@@ -101,7 +99,7 @@ impl Nats {
             Lanes::Automatic => queue.has_one_lane().await?.unwrap_or(false),
             Lanes::OneMachine => queue.has_one_lane().await?.unwrap_or(true),
         };
-        Ok(if has_one { 1 } else { self.0.hashed_lanes })
+        Ok(if has_one { 1 } else { self.0.lanes })
     }
 
     /// Whether servers may acknowledge what is not on disk.
@@ -124,14 +122,10 @@ impl Nats {
     /// `lanes_of`.
     pub fn shared(&self) -> BTreeMap<String, String> {
         let settings = &self.0;
-        let own_lanes = settings.own_lanes.iter().map(|own| {
-            let domains: Vec<String> = own.domains.iter().map(ToString::to_string).collect();
-            format!("{} x {} ({})", own.name, own.lanes, domains.join(", "))
-        });
-        let own_lanes: Vec<String> = own_lanes.collect();
+        let spread: Vec<&str> = settings.spread_domains.iter().map(Domain::as_str).collect();
         let shared = [
             ("nats.replicas", settings.replicas.to_string()),
-            ("nats.own_lanes", own_lanes.join("; ")),
+            ("nats.spread_domains", spread.join(", ")),
             ("nats.event_bytes", settings.event_bytes.to_string()),
             ("nats.event_age", format!("{:?}", settings.event_age)),
             ("nats.ack_wait", format!("{:?}", settings.ack_wait)),
@@ -201,8 +195,13 @@ impl TryFrom<RawNats> for Nats {
         if !matches!(raw.replicas, 1 | 3 | 5) {
             faults.add("replicas", "must be 1, 3 or 5");
         }
-        let (hashed_lanes, lanes) = check_lanes(&mut faults, raw.lanes);
-        let own_lanes = own_lanes::check(&mut faults, &raw.own_lanes);
+        let (lane_count, lanes) = check_lanes(&mut faults, raw.lanes);
+        let spread = raw.spread_domains.iter().enumerate();
+        let spread = spread.filter_map(|(index, domain)| {
+            faults.parse(&format!("spread_domains[{index}]"), domain)
+        });
+        let mut spread_domains: Vec<Domain> = spread.collect();
+        spread_domains.sort();
         let sync = match raw.sync.as_str() {
             "require-always" if raw.monitors.is_empty() => {
                 faults.add(
@@ -231,8 +230,8 @@ impl TryFrom<RawNats> for Nats {
                 sync: sync?,
                 ordered_disks: raw.ordered_disks,
                 replicas: raw.replicas,
-                hashed_lanes,
-                own_lanes,
+                lanes: lane_count,
+                spread_domains,
                 event_bytes: event_bytes?,
                 event_age: event_age?,
                 body_age: Duration::ZERO,

@@ -54,7 +54,7 @@ pub(crate) async fn queue(
         );
     }
     let lanes = with_retries(shutdown, || config.nats.lanes_of(&queue)).await?;
-    queue.set_hashed_lanes(lanes);
+    queue.set_lanes(lanes);
     with_retries(shutdown, || queue.set_up()).await?;
     let mut shared = config.shared();
     shared.insert("nats.lanes".to_owned(), lanes.to_string());

@@ -1,4 +1,4 @@
-//! 100,000 different newsletters are due in the same second, while everything is stopped. Only a few come due when the
+//! 100,000 different newsletters are due in the same second, while everything is stopped. None comes due when the
 //! nats-server starts again, and it stays within its memory. Then each arrives once.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::ensure;
 use api::v1::SubmitRequest;
 use api::v1::submit_request::Content;
-use async_nats::jetstream;
 use async_nats::jetstream::stream::Info;
 use model::{Clock as _, SystemClock, Timestamp};
 use tests::{Books, Cluster, PATIENCE, bulk, eventually, sized, submit_all};
@@ -21,8 +20,6 @@ use crate::support::drained::drained;
 use crate::support::under_fire::balanced;
 
 const NATS_MEMORY: f64 = 512e6;
-/// The most bytes that nats-server makes due by itself in one stream: 8 MiB, and what it has counted late.
-const DUE_BYTES: u64 = 10 << 20;
 
 #[tokio::test]
 async fn different_messages_need_little_memory() -> anyhow::Result<()> {
@@ -45,7 +42,7 @@ async fn different_messages_need_little_memory() -> anyhow::Result<()> {
     sleep_until(due + Duration::from_secs(1)).await;
     cluster.stack()?.nats_mut()[0].start_again().await?;
     if is_in_time {
-        only_a_few_come_due(&cluster, &streams).await?;
+        nothing_comes_due(&cluster, &streams).await?;
     }
 
     cluster.start_workers(1).await?;
@@ -68,31 +65,21 @@ fn message(number: usize, due: Timestamp) -> SubmitRequest {
     SubmitRequest { send_at: Some(api::timestamp_to_wire(due)), ..request }
 }
 
-/// Without a worker, the schedules beyond the first few of each stream stay where they are.
-async fn only_a_few_come_due(
+/// Without a worker, all waiting jobs stay where they are.
+async fn nothing_comes_due(
     cluster: &Cluster,
     before: &BTreeMap<String, Info>,
 ) -> anyhow::Result<()> {
-    let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
-    for (name, before) in
-        before.iter().filter(|(name, info)| name.starts_with("DB-") && info.state.messages > 0)
-    {
-        let mut known = 0;
-        let stream = jetstream.get_stream_no_info(name).await?;
-        let last = eventually("no more comes due", PATIENCE, async || {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            let last = stream.get_info().await.map_or(0, |info| info.state.last_sequence);
-            let is_steady = std::mem::replace(&mut known, last) == last;
-            Ok((is_steady && last > before.state.last_sequence).then_some(last))
-        })
+    let url = cluster.nats_url()?;
+    eventually("the streams are back", PATIENCE, async || Ok(broker::streams(url).await.ok()))
         .await?;
-        let mut bytes = 0;
-        for sequence in before.state.last_sequence + 1..=last {
-            bytes +=
-                stream.get_raw_message(sequence).await.map_or(0, |due| due.payload.len() as u64);
-        }
-        ensure!(before.state.bytes > DUE_BYTES * 3 / 2, "{name} is too small to show anything");
-        ensure!(bytes < DUE_BYTES, "{bytes} bytes came due at once in {name}");
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let after = broker::streams(url).await?;
+    for (name, before) in before.iter().filter(|(name, _)| name.starts_with("DB-")) {
+        ensure!(
+            after[name].state.last_sequence == before.state.last_sequence,
+            "jobs came due in {name}"
+        );
     }
     Ok(())
 }

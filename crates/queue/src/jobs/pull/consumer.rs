@@ -28,7 +28,7 @@ pub(crate) fn config(jobs: &str, stage: Stage, settings: &Settings) -> pull::Con
         filter_subject: match stage {
             // The stream holds nothing but jobs, and a consumer without a filter costs less.
             Stage::Ready => String::new(),
-            Stage::Deferred => jobs.to_owned(),
+            Stage::Waiting => jobs.to_owned(),
         },
         ..pull::Config::default()
     }
@@ -48,18 +48,35 @@ pub(crate) async fn get_or_create(
     jetstream.get_consumer_from_stream(WORKERS, stream).await
 }
 
-/// The highest sequence of `stream` that a worker has pulled, and how many messages are in progress.
+/// How far the workers have come in a stream.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Progress {
+    /// The highest sequence that a worker has pulled.
+    pub(crate) pulled: u64,
+    /// The number of ready messages after it.
+    pub(crate) unpulled: u64,
+    /// The number of messages that are pulled and not acknowledged.
+    pub(crate) in_progress: u64,
+}
+
+/// The progress in `stream`. Without a consumer, nothing is pulled, and the stream is taken to be endless.
 pub(crate) async fn progress(
     jetstream: &jetstream::Context,
     stream: &str,
-) -> Result<(u64, u64), QueueError> {
+) -> Result<Progress, QueueError> {
     let found: Result<PullConsumer, _> = jetstream.get_consumer_from_stream(WORKERS, stream).await;
     match found {
         Ok(consumer) => {
             let info = consumer.cached_info();
-            Ok((info.delivered.stream_sequence, info.num_ack_pending as u64))
+            Ok(Progress {
+                pulled: info.delivered.stream_sequence,
+                unpulled: info.num_pending,
+                in_progress: info.num_ack_pending as u64,
+            })
         }
-        Err(error) if is_missing(&error) => Ok((0, 0)),
+        Err(error) if is_missing(&error) => {
+            Ok(Progress { pulled: 0, unpulled: u64::MAX, in_progress: 0 })
+        }
         Err(error) => Err(QueueError::from_request(error)),
     }
 }

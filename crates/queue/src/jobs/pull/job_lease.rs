@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::acks::Delivery;
 use super::job_leases::LeaseHandle;
-use crate::jobs::publish::ready_batch::Requeuer;
+use crate::jobs::publish::ready::Requeuer;
 
 /// How long `settle_with_backpressure` waits for nats-server's confirmation.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::SharedBodies;
 use crate::QueueError;
-use crate::jobs::publish::schedules::last;
+use crate::nats::browse::last;
 use crate::nats::commit::{self, Entry};
 
 /// The bounds of the pause between two rounds. If a worker dies, the bodies of the jobs that it has ended since its last

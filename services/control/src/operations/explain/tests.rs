@@ -51,7 +51,7 @@ fn case<'a>(status: &'a JobStatus, last: &'a Event) -> Case<'a> {
         suspension: None,
         held: None,
         due_at: None,
-        is_on_waitlist: false,
+        may_leave_early: false,
         postponed_for: None,
         expires_at: None,
         provider: None,
@@ -141,9 +141,14 @@ fn the_timer_of_a_waitlist_is_no_forecast() {
     let backlog = TopRow { waiting: 600, sent: 60, ..TopRow::default() };
     let waiting = |backlog, has_workers| {
         let due_at = Some(at(59));
-        let is_on_waitlist = true;
-        let (cause, expected, _) =
-            explain(&Case { due_at, is_on_waitlist, backlog, has_workers, ..case(&status, &last) });
+        let may_leave_early = true;
+        let (cause, expected, _) = explain(&Case {
+            due_at,
+            may_leave_early,
+            backlog,
+            has_workers,
+            ..case(&status, &last)
+        });
         (cause, expected)
     };
     assert_eq!(waiting(Some(&backlog), true), (Cause::Turn, Some(11)));

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use model::{Class, Job};
-use queue::LaneMap;
+use queue::{LaneMap, Stage};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 /// The bounds of one stream's budget. A stream stores the maximum in about eight commits. The
@@ -29,8 +29,8 @@ pub(crate) struct CopyMemory {
 impl CopyMemory {
     /// Divides `bytes` among the streams of all lanes.
     pub(crate) fn new(bytes: usize, lanes: &LaneMap) -> Self {
-        let streams = lanes.lanes().map(|lane| lane.stages().len()).sum::<usize>();
-        let kib_per_stream = (bytes >> 10) / (streams * Class::ALL.len()).max(1);
+        let streams = lanes.lanes().count() * Stage::ALL.len() * Class::ALL.len();
+        let kib_per_stream = (bytes >> 10) / streams;
         Self::with_kib_per_stream(kib_per_stream.clamp(MIN_KIB_PER_STREAM, MAX_KIB_PER_STREAM))
     }
 

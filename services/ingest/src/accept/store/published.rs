@@ -72,10 +72,7 @@ pub(crate) fn refusal(error: &QueueError) -> Refusal {
             "the queue did not acknowledge the message, which may be queued or not; repeat the call with the same \
              idempotency key"
         }
-        QueueError::ScheduleNotStored
-        | QueueError::Superseded
-        | QueueError::TimedOut(_)
-        | QueueError::Refused(_) => {
+        QueueError::Superseded | QueueError::TimedOut(_) | QueueError::Refused(_) => {
             "the queue did not accept the message and nothing was queued; try again"
         }
     };
@@ -93,10 +90,9 @@ fn reason(error: &QueueError) -> Reason {
         QueueError::Full(_) | QueueError::StorageFull(_) => Reason::QueueFull,
         QueueError::TooLarge(_) => Reason::MessageTooLarge,
         QueueError::Unacknowledged(_) | QueueError::NotKnown => Reason::QueueUnacknowledged,
-        QueueError::ScheduleNotStored
-        | QueueError::Superseded
-        | QueueError::TimedOut(_)
-        | QueueError::Refused(_) => Reason::QueueUnavailable,
+        QueueError::Superseded | QueueError::TimedOut(_) | QueueError::Refused(_) => {
+            Reason::QueueUnavailable
+        }
     }
 }
 

@@ -1,0 +1,150 @@
+//! Items that leave in fair order.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use model::Class;
+
+use crate::{Flow, Turns};
+
+/// A queue for each flow. Taking an item costs a step for each flow that waits.
+#[derive(Debug)]
+pub struct FairQueue<T> {
+    /// The items with their costs. No queue is empty.
+    flows: BTreeMap<Flow, VecDeque<(T, u64)>>,
+    turns: Turns,
+    len: usize,
+}
+
+impl<T> Default for FairQueue<T> {
+    fn default() -> Self {
+        Self { flows: BTreeMap::new(), turns: Turns::default(), len: 0 }
+    }
+}
+
+impl<T> FairQueue<T> {
+    /// The number of items.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether it has no item.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Adds `item` behind the others of its flow. Tenants get equal sums of `cost`.
+    pub fn push(&mut self, flow: Flow, cost: u64, item: T) {
+        self.flows.entry(flow).or_default().push_back((item, cost));
+        self.len += 1;
+    }
+
+    /// Adds `item` before the others of its flow.
+    pub fn push_front(&mut self, flow: Flow, cost: u64, item: T) {
+        self.flows.entry(flow).or_default().push_front((item, cost));
+        self.len += 1;
+    }
+
+    /// Takes the item whose turn it is.
+    pub fn pop(&mut self) -> Option<T> {
+        let flow = self.next(|_, _| true)?.0.clone();
+        self.pop_from(&flow)
+    }
+
+    /// The first item of the flow whose turn it is, among the first items that are `eligible`.
+    pub fn next(&self, eligible: impl Fn(&Flow, &T) -> bool) -> Option<(&Flow, &T)> {
+        let firsts = self.firsts().filter(|(flow, first)| eligible(flow, first));
+        firsts.min_by_key(|(flow, _)| self.turns.rank(flow))
+    }
+
+    /// Takes the first item of `flow`, and counts that as its turn.
+    pub fn pop_from(&mut self, flow: &Flow) -> Option<T> {
+        let items = self.flows.get_mut(flow)?;
+        let (item, cost) = items.pop_front()?;
+        if items.is_empty() {
+            self.flows.remove(flow);
+        }
+        self.len -= 1;
+        self.turns.record(flow, cost);
+        Some(item)
+    }
+
+    /// The class of the next item.
+    pub fn next_class(&self) -> Option<Class> {
+        // The flows are sorted by class.
+        let ends = [self.flows.first_key_value()?.0, self.flows.last_key_value()?.0];
+        self.turns.next_class(|class| ends.iter().any(|flow| flow.class == class))
+    }
+
+    /// One flow that stands for all items of the next class.
+    pub fn as_one_flow(&self) -> Option<Flow> {
+        let class = self.next_class()?;
+        let mut flows = self.flows.keys().filter(|flow| flow.class == class);
+        let first = flows.next()?;
+        Some(match flows.next_back() {
+            None => first.clone(),
+            Some(last) if last.tenant == first.tenant => Flow { is_proven: true, ..first.clone() },
+            Some(_) => Flow::of_class(class),
+        })
+    }
+
+    /// Passes the turn of bulk mail on to transactional mail.
+    pub fn skip_bulk(&mut self) {
+        self.turns.skip_bulk();
+    }
+
+    /// The first item of each flow.
+    pub fn firsts(&self) -> impl Iterator<Item = (&Flow, &T)> {
+        self.flows.iter().filter_map(|(flow, items)| Some((flow, &items.front()?.0)))
+    }
+
+    /// All items, flow by flow.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.flows.values().flatten().map(|(item, _)| item)
+    }
+
+    /// Removes the items that match. That counts as nobody's turn.
+    pub fn take(&mut self, mut matches: impl FnMut(&T) -> bool) -> Vec<T> {
+        let mut taken = Vec::new();
+        self.flows.retain(|_, items| {
+            for (item, cost) in std::mem::take(items) {
+                if matches(&item) { taken.push(item) } else { items.push_back((item, cost)) }
+            }
+            !items.is_empty()
+        });
+        self.len -= taken.len();
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::turns::tests::flow;
+
+    fn of(items: &[&'static str]) -> FairQueue<&'static str> {
+        let mut queue = FairQueue::default();
+        items.iter().for_each(|item| queue.push(flow(&item[..1]), 1, *item));
+        queue
+    }
+
+    #[test]
+    fn tenants_alternate_and_each_keeps_its_order() {
+        let mut queue = of(&["a1", "a2", "a3", "a4", "b1", "b2"]);
+        queue.push_front(flow("b"), 1, "b0");
+        assert_eq!(queue.take(|item| *item == "a2"), ["a2"]);
+        let order = Vec::from_iter(std::iter::from_fn(|| queue.pop()));
+        assert_eq!(order, ["a1", "b0", "a3", "b1", "a4", "b2"]);
+        assert!(queue.is_empty() && queue.next_class().is_none());
+    }
+
+    #[test]
+    fn the_mail_of_several_tenants_is_a_flow_without_one() {
+        let mut queue = of(&["a1"]);
+        assert_eq!(queue.as_one_flow(), Some(flow("a")));
+        queue.push(flow("b"), 1, "b1");
+        assert_eq!(queue.as_one_flow(), Some(Flow::of_class(Class::Bulk)));
+        let urgent = Flow { class: Class::Transactional, ..flow("c") };
+        queue.push(urgent.clone(), 1, "c1");
+        assert_eq!(queue.as_one_flow(), Some(urgent));
+    }
+}

@@ -1,0 +1,165 @@
+//! Decides which flow is next.
+
+use std::collections::BTreeMap;
+
+use model::{Class, Tenant};
+
+/// Mail that shares a place in a fair queue. Within a flow, the order is that of arrival.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Flow {
+    /// Its class.
+    pub class: Class,
+    /// Its tenant. `None`: it serves several, or none, and counts as one more tenant.
+    pub tenant: Option<Tenant>,
+    /// Whether its destination has accepted mail lately.
+    pub is_proven: bool,
+}
+
+impl Flow {
+    /// The flow of mail of which only the class is known.
+    pub fn of_class(class: Class) -> Self {
+        Self { class, tenant: None, is_proven: true }
+    }
+}
+
+/// What the flows have had. It does not know which of them wait, so callers may keep their waiters in any way.
+#[derive(Debug, Default)]
+pub struct Turns {
+    classes: Priority,
+    transactional: Tenants,
+    bulk: Tenants,
+}
+
+/// The tenants of one class, by start-time fair queuing (Goyal, Vin and Cheng, 1996).
+#[derive(Debug, Default)]
+struct Tenants {
+    /// Virtual time: the start of the last turn.
+    now: u64,
+    accounts: BTreeMap<Option<Tenant>, Account>,
+    /// The number of accounts at which those of idle tenants are removed.
+    sweep_at: usize,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Account {
+    /// The virtual time at which its last turn has ended.
+    finish: u64,
+    destinations: Priority,
+}
+
+/// Serves the preferred of two kinds [`Turns::PRIORITY`] times as often as the other.
+#[derive(Debug, Default, Clone, Copy)]
+struct Priority {
+    preferred_in_a_row: u32,
+}
+
+impl Priority {
+    fn must_yield(self, is_preferred: bool) -> bool {
+        is_preferred == (self.preferred_in_a_row >= Turns::PRIORITY)
+    }
+
+    fn record(&mut self, is_preferred: bool) {
+        self.preferred_in_a_row =
+            if is_preferred { self.preferred_in_a_row.saturating_add(1) } else { 0 };
+    }
+}
+
+impl Turns {
+    /// The turns of transactional mail for each turn of bulk mail, and of proven destinations for each of the others.
+    pub const PRIORITY: u32 = 8;
+
+    /// The place of `flow`. Among the flows that wait, the lowest is next.
+    pub fn rank(&self, flow: &Flow) -> impl Ord + use<> {
+        let tenants = match flow.class {
+            Class::Transactional => &self.transactional,
+            Class::Bulk => &self.bulk,
+        };
+        let account = tenants.accounts.get(&flow.tenant).copied().unwrap_or_default();
+        let start = account.finish.max(tenants.now);
+        (self.must_yield(flow.class), start, account.destinations.must_yield(flow.is_proven))
+    }
+
+    /// The class that is next, among those for which `waits` is true.
+    pub fn next_class(&self, waits: impl Fn(Class) -> bool) -> Option<Class> {
+        let mut classes = Class::ALL;
+        classes.sort_by_key(|class| self.must_yield(*class));
+        classes.into_iter().find(|class| waits(*class))
+    }
+
+    /// Counts a turn of `flow`. Tenants get equal sums of `cost`, which may have any unit.
+    pub fn record(&mut self, flow: &Flow, cost: u64) {
+        self.classes.record(flow.class == Class::Transactional);
+        let Tenants { now, accounts, sweep_at } = match flow.class {
+            Class::Transactional => &mut self.transactional,
+            Class::Bulk => &mut self.bulk,
+        };
+        let account = accounts.entry(flow.tenant.clone()).or_default();
+        *now = account.finish.max(*now);
+        account.finish = *now + cost;
+        account.destinations.record(flow.is_proven);
+        if accounts.len() > *sweep_at {
+            accounts.retain(|_, account| account.finish >= *now);
+            *sweep_at = 2 * accounts.len();
+        }
+    }
+
+    /// Passes the turn of bulk mail on to transactional mail.
+    pub fn skip_bulk(&mut self) {
+        self.classes = Priority::default();
+    }
+
+    fn must_yield(&self, class: Class) -> bool {
+        self.classes.must_yield(class == Class::Transactional)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn flow(tenant: &str) -> Flow {
+        Flow { class: Class::Bulk, tenant: tenant.parse().ok(), is_proven: true }
+    }
+
+    /// How many of `count` turns each of the flows gets, if they always wait and have these costs.
+    fn shares<const N: usize>(turns: &mut Turns, flows: [(Flow, u64); N], count: u32) -> [u32; N] {
+        let mut shares = [0; N];
+        for _ in 0..count {
+            let next = (0..N).min_by_key(|at| turns.rank(&flows[*at].0)).unwrap();
+            turns.record(&flows[next].0, flows[next].1);
+            shares[next] += 1;
+        }
+        shares
+    }
+
+    #[test]
+    fn bulk_gets_one_turn_in_nine() {
+        let urgent = Flow { class: Class::Transactional, ..flow("acme") };
+        assert_eq!(shares(&mut Turns::default(), [(flow("acme"), 1), (urgent, 1)], 90), [10, 80]);
+    }
+
+    #[test]
+    fn tenants_get_equal_costs_however_many_flows_they_have() {
+        let unproven = Flow { is_proven: false, ..flow("acme") };
+        let flows = [(unproven, 1), (flow("acme"), 1), (flow("shop"), 1), (flow("films"), 10)];
+        assert_eq!(shares(&mut Turns::default(), flows, 189), [10, 80, 90, 9]);
+    }
+
+    #[test]
+    fn an_idle_tenant_is_next_and_saves_no_turns() {
+        let mut turns = Turns::default();
+        shares(&mut turns, [(flow("acme"), 1)], 1000);
+        let both = [(flow("acme"), 1), (flow("shop"), 1)];
+        assert_eq!(shares(&mut turns, both.clone(), 1), [0, 1]);
+        assert_eq!(shares(&mut turns, both, 100), [50, 50]);
+    }
+
+    #[test]
+    fn idle_tenants_are_forgotten() {
+        let mut turns = Turns::default();
+        for number in 0..1000 {
+            shares(&mut turns, [(flow("acme"), 1), (flow(&format!("t{number}")), 1)], 2);
+        }
+        assert!(turns.bulk.accounts.len() < 10);
+    }
+}

@@ -1,0 +1,153 @@
+//! Counts the jobs in the queue (ADR 55).
+//!
+//! nats-server counts messages, and a message holds up to 64 jobs. So a census reads each waiting message once and
+//! remembers a summary of it. Later counts read only new messages, and learn from the stream's subjects which of the
+//! others are left. If a stream is too large for that, it is sampled.
+//!
+//! Invariant: the bytes that one count reads and the summaries that a census remembers are bounded, whatever the backlog.
+
+mod sample;
+mod stream;
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use async_nats::jetstream::{self, message::StreamMessage};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use model::{Class, Timestamp};
+
+use self::stream::JobStream;
+use crate::jobs::batch;
+use crate::jobs::waiting::message::waitlist_of;
+use crate::lanes::lane::{TICKET, WAITING};
+use crate::{Cause, LaneMap, QueueError, Stage};
+
+/// How many bytes of new messages one count reads. The rest is estimated until later counts have read it.
+const MAX_READ_BYTES: i64 = 64 << 20;
+/// How many groups of jobs a census remembers. Each takes about 400 bytes.
+const MAX_GROUPS: i64 = 150_000;
+
+/// Where a job is in the queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place {
+    /// It waits for something else than a worker.
+    Blocked,
+    /// It waits only for a worker: it is ready, waits for its turn, or its time has come.
+    Runnable,
+    /// A worker has pulled its message. The job may have ended, if others of the message have not.
+    Pulled,
+}
+
+/// Which jobs to count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// Those that no worker has pulled. Workers know the others better.
+    Unpulled,
+    /// Pulled jobs too.
+    All,
+}
+
+/// What is known about the waiting jobs. `G` describes jobs of one message that are alike.
+#[derive(Debug)]
+pub struct Census<G> {
+    reader: Reader<G>,
+    streams: Vec<JobStream<G>>,
+}
+
+impl<G> Census<G> {
+    pub(crate) fn new(
+        jetstream: jetstream::Context,
+        lanes: &LaneMap,
+        summarise: fn(Vec<Bytes>) -> Vec<G>,
+    ) -> Self {
+        let mut streams = Vec::new();
+        for lane in lanes.lanes() {
+            for stage in Stage::ALL {
+                streams.extend(Class::ALL.map(|class| JobStream::new(lane, class, stage)));
+            }
+        }
+        let reader = Reader {
+            jetstream,
+            summarise,
+            bytes_left: AtomicI64::default(),
+            groups_left: AtomicI64::default(),
+        };
+        Self { reader, streams }
+    }
+
+    /// Brings the census up to date. After an error, do not use its numbers until a count succeeds.
+    pub async fn count(&mut self, scope: Scope) -> Result<(), QueueError> {
+        let remembered: usize = self.streams.iter().map(JobStream::remembered).sum();
+        *self.reader.bytes_left.get_mut() = MAX_READ_BYTES;
+        *self.reader.groups_left.get_mut() = MAX_GROUPS - remembered as i64;
+        let counting = self.streams.iter_mut();
+        let counting = counting.map(|stream| stream.count(&self.reader, scope));
+        try_join_all(counting).await.map(drop)
+    }
+
+    /// The groups of the last count, each with its place and its weight: how many such groups it stands for. The
+    /// weight is 1 unless the group is from a sample.
+    pub fn groups(&self) -> impl Iterator<Item = (&G, Place, f64)> {
+        self.streams.iter().flat_map(JobStream::groups)
+    }
+
+    /// Whether the last count used a sample.
+    pub fn is_estimated(&self) -> bool {
+        self.streams.iter().any(JobStream::is_sampled)
+    }
+}
+
+/// Reads messages for all streams, within the bounds of one count.
+#[derive(Debug)]
+struct Reader<G> {
+    jetstream: jetstream::Context,
+    summarise: fn(Vec<Bytes>) -> Vec<G>,
+    bytes_left: AtomicI64,
+    groups_left: AtomicI64,
+}
+
+/// What a census remembers of a message.
+#[derive(Debug)]
+struct Summary<G> {
+    sequence: u64,
+    subject: String,
+    /// From when on its jobs wait only for a worker.
+    runnable_at: Timestamp,
+    groups: Box<[G]>,
+    weight: f64,
+}
+
+impl<G> Reader<G> {
+    /// `None` for a ticket, and for ready jobs up to the sequence `floor`.
+    fn summary(&self, message: &StreamMessage, floor: u64) -> Option<Summary<G>> {
+        let subject = message.subject.as_str();
+        if subject.starts_with(TICKET) || !is_waiting(subject) && message.sequence <= floor {
+            return None;
+        }
+        let jobs = match batch::decode(&message.headers, &message.payload) {
+            Some(jobs) => jobs.into_iter().map(|(_, job)| job).collect(),
+            None => vec![message.payload.clone()],
+        };
+        let waitlist = waitlist_of(&message.headers).filter(|it| it.cause != Cause::Turn);
+        Some(Summary {
+            sequence: message.sequence,
+            subject: subject.to_owned(),
+            runnable_at: waitlist.map_or(Timestamp::MIN, |waitlist| waitlist.until),
+            groups: (self.summarise)(jobs).into(),
+            weight: 1.0,
+        })
+    }
+
+    fn has_budget(&self) -> bool {
+        self.bytes_left.load(Ordering::Relaxed) > 0 && self.groups_left.load(Ordering::Relaxed) > 0
+    }
+
+    fn spend(&self, bytes: usize, groups: usize) {
+        self.bytes_left.fetch_sub(bytes as i64, Ordering::Relaxed);
+        self.groups_left.fetch_sub(groups as i64, Ordering::Relaxed);
+    }
+}
+
+fn is_waiting(subject: &str) -> bool {
+    subject.starts_with(WAITING)
+}

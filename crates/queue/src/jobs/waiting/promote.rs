@@ -1,0 +1,149 @@
+//! Makes the next jobs of a waitlist ready.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use futures_util::future::try_join_all;
+
+use super::message::WaitingMessage;
+use super::ticket::{self, Listed};
+use crate::nats::browse::read_page;
+use crate::nats::commit::{self, Entry};
+use crate::{Cause, QueueError, Waitlist, Waitlists};
+
+/// The most messages that one promotion moves.
+const MAX_MESSAGES: usize = 256;
+
+/// A position in a waitlist. Dropping it loses nothing: the next one skips the jobs that have left.
+#[derive(Debug)]
+pub struct WaitlistReader {
+    waitlist: Waitlist,
+    /// The messages on the tickets that were read, without those that were promoted.
+    listed: VecDeque<Listed>,
+    /// The sequence of the last of these tickets, until they are removed.
+    read_to: Option<u64>,
+}
+
+/// How many jobs a worker wants.
+#[derive(Debug, Clone, Copy)]
+pub struct Demand {
+    /// The cause that the promoted jobs name: see [`Pulled::promoted_for`](crate::Pulled::promoted_for).
+    pub cause: Cause,
+    /// Their size. Jobs that share a message come together, so they can be more.
+    pub bytes: u64,
+    /// Smaller jobs count as this size.
+    pub min_job_bytes: u64,
+}
+
+/// The result of a promotion.
+#[derive(Debug, Default)]
+pub struct Promoted {
+    /// The size of the jobs that are ready now, as in [`Demand`].
+    pub bytes: u64,
+    /// Whether the waitlist has come to its end.
+    pub is_finished: bool,
+}
+
+impl WaitlistReader {
+    /// A position at the start of `waitlist`.
+    pub fn new(waitlist: Waitlist) -> Self {
+        Self { waitlist, listed: VecDeque::new(), read_to: None }
+    }
+
+    /// Its waitlist.
+    pub fn waitlist(&self) -> &Waitlist {
+        &self.waitlist
+    }
+
+    /// The fewest next messages that satisfy `demand`. None is among them twice.
+    fn next(&self, demand: Demand) -> Vec<&Listed> {
+        let mut subjects = BTreeSet::new();
+        let mut bytes = 0;
+        let next = self.listed.iter().take(MAX_MESSAGES).take_while(|listed| {
+            let is_needed = bytes < demand.bytes && subjects.insert(&listed.subject);
+            bytes += demand.size_of(listed);
+            is_needed
+        });
+        next.collect()
+    }
+}
+
+impl Demand {
+    fn size_of(self, listed: &Listed) -> u64 {
+        u64::from(listed.bytes).max(listed.jobs.len() as u64 * self.min_job_bytes)
+    }
+}
+
+impl Waitlists {
+    /// Makes the next jobs of a waitlist ready. They are fewer than the `demand` if some have left already. After an
+    /// error, the next call tries the same jobs again.
+    pub async fn promote(
+        &self,
+        reader: &mut WaitlistReader,
+        demand: Demand,
+    ) -> Result<Promoted, QueueError> {
+        if reader.listed.is_empty() {
+            self.turn_page(reader).await?;
+        }
+        let next = reader.next(demand);
+        let moved = self.promote_all(&next, demand.cause).await?;
+        let bytes = moved.into_iter().map(|listed| demand.size_of(listed)).sum();
+        reader.listed.drain(..next.len());
+        // Now, and not when more jobs are wanted: a waitlist without jobs must leave nothing in the stream.
+        if reader.listed.is_empty() && reader.read_to.is_some() {
+            self.turn_page(reader).await?;
+        }
+        Ok(Promoted { bytes, is_finished: reader.read_to.is_none() })
+    }
+
+    /// Removes the tickets that were read, and reads the next ones.
+    async fn turn_page(&self, reader: &mut WaitlistReader) -> Result<(), QueueError> {
+        let subject = self.lane.ticket_subject(self.class, &reader.waitlist);
+        if let Some(sequence) = reader.read_to {
+            self.purge(&subject, sequence).await?;
+            reader.read_to = None;
+        }
+        let jetstream = &self.publisher.jetstream;
+        let (page, _) = read_page(jetstream, &self.name, &subject, 1, ticket::PAGE_SIZE).await?;
+        reader.listed = page.iter().flat_map(ticket::decode).collect();
+        reader.read_to = page.last().map(|ticket| ticket.sequence);
+        Ok(())
+    }
+
+    /// Returns those of `all` that still had jobs to promote.
+    async fn promote_all<'a>(
+        &self,
+        all: &[&'a Listed],
+        cause: Cause,
+    ) -> Result<Vec<&'a Listed>, QueueError> {
+        let loaded = try_join_all(all.iter().map(|listed| self.load(&listed.subject))).await?;
+        let writes =
+            all.iter().zip(loaded).map(|(one, message)| (*one, writes(one, message, cause)));
+        let (moving, writes): (Vec<&Listed>, Vec<_>) = writes.filter(|it| !it.1.is_empty()).unzip();
+        // One sync for all. If one message has changed, none moves.
+        match commit::store_all(&self.publisher.jetstream, &writes.concat()).await {
+            Ok(()) => return Ok(moving),
+            Err(error) => tracing::debug!(%error, "jobs not promoted together, trying one by one"),
+        }
+        let mut moved = Vec::new();
+        for listed in moving {
+            moved.extend(self.promote_alone(listed, cause).await?.then_some(listed));
+        }
+        Ok(moved)
+    }
+
+    async fn promote_alone(&self, listed: &Listed, cause: Cause) -> Result<bool, QueueError> {
+        loop {
+            let writes = writes(listed, self.load_from_leader(&listed.subject).await?, cause);
+            match commit::store_all(&self.publisher.jetstream, &writes).await {
+                // Another worker has promoted some of its jobs, or all.
+                Err(QueueError::Superseded) => {}
+                stored => return stored.map(|()| !writes.is_empty()),
+            }
+        }
+    }
+}
+
+fn writes(listed: &Listed, message: Option<WaitingMessage>, cause: Cause) -> Vec<Entry> {
+    let message = message.filter(|message| message.is_meant_by(listed));
+    message.map_or_else(Vec::new, |message| message.promotion(&listed.jobs, cause))
+}

@@ -1,0 +1,144 @@
+//! Reviews: a worker reads the waiting jobs of one tenant, and wakes those that a cancellation or a retry is about.
+//!
+//! The request for a review is a ticket in each waiting stream. It is removed only after the review has ended, so the
+//! review is done even if its caller and its worker die. One review serves all requests that it finds at its start.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use async_nats::HeaderMap;
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
+use model::{Clock as _, JobId, SystemClock, Tenant, Timestamp};
+
+use super::ticket::{self, Listed};
+use crate::nats::browse::read_page;
+use crate::nats::commit::Entry;
+use crate::{Cause, Publisher, QueueError, Waitlist, Waitlists};
+
+/// How many requests are stored at once, and how many messages are read at once.
+const CONCURRENCY: usize = 32;
+
+/// A waiting job under review.
+#[derive(Debug)]
+pub struct Review {
+    /// The job, as it is stored.
+    pub payload: Bytes,
+    /// What it waits for.
+    pub cause: Cause,
+    /// The notes of the requests that were made while it waited.
+    pub notes: Arc<[Bytes]>,
+}
+
+impl Publisher {
+    /// Asks for a review of the waiting jobs of `tenant`, or of each tenant that has any, from the time `at` on. The
+    /// reviewer gets the `note` unchanged.
+    pub async fn request_review(
+        &self,
+        tenant: Option<&Tenant>,
+        at: Timestamp,
+        note: Bytes,
+    ) -> Result<(), QueueError> {
+        let mut requests = Vec::new();
+        for waitlists in self.all_waitlists() {
+            let tenants = match tenant {
+                Some(tenant) => BTreeSet::from([tenant.clone()]),
+                None => waitlists.tenants().await?,
+            };
+            requests.extend(tenants.iter().map(|tenant| {
+                let waitlist = Waitlist::new(tenant, Cause::Review, at);
+                let subject = waitlists.lane.ticket_subject(waitlists.class, waitlist);
+                Entry { subject, headers: HeaderMap::new(), payload: note.clone() }
+            }));
+        }
+        let storing = stream::iter(requests).map(|request| self.publish(request));
+        storing.buffer_unordered(CONCURRENCY).map_ok(drop).try_collect().await
+    }
+}
+
+impl Waitlists {
+    async fn tenants(&self) -> Result<BTreeSet<Tenant>, QueueError> {
+        let tickets = self.lane.ticket_subject(self.class, ">");
+        let stream = self.stream().await?;
+        let subjects =
+            stream.info_with_subjects(tickets).await.map_err(QueueError::from_request)?;
+        let tenant =
+            |(subject, _): (String, _)| future::ok(Waitlist::parse(&subject).map(|it| it.tenant));
+        subjects.try_filter_map(tenant).try_collect().await.map_err(QueueError::from_request)
+    }
+
+    /// Serves the requests on the waitlists `requested`, which belong to `tenant`: wakes each of its waiting jobs for
+    /// which `wakes` is true.
+    pub async fn review<Wakes: Future<Output = bool>>(
+        &self,
+        tenant: &Tenant,
+        requested: &[Waitlist],
+        wakes: impl Fn(Review) -> Wakes,
+    ) -> Result<(), QueueError> {
+        let jetstream = &self.publisher.jetstream;
+        let mut requests = Vec::new();
+        let mut served = Vec::new();
+        for waitlist in requested {
+            let subject = self.lane.ticket_subject(self.class, waitlist);
+            let (page, _) =
+                read_page(jetstream, &self.name, &subject, 1, ticket::PAGE_SIZE).await?;
+            served.extend(page.last().map(|last| (subject, last.sequence)));
+            requests.extend(page.into_iter().map(|request| (request.sequence, request.payload)));
+        }
+        if requests.is_empty() {
+            return Ok(());
+        }
+        // Later tickets are of jobs that a worker has screened since. With them, the review might never end.
+        let info = self.stream().await?.get_info().await.map_err(QueueError::from_request)?;
+        let mut tickets = Box::pin(self.tickets_of(tenant.as_str()));
+        while let Some((waitlist, ticket)) = tickets.try_next().await? {
+            if ticket.first().is_some_and(|listed| listed.sequence > info.state.last_sequence) {
+                break;
+            }
+            // Mail whose time has come is on its way already.
+            if waitlist.until > SystemClock.now() {
+                self.review_ticket(&waitlist, &ticket, &requests, &wakes).await?;
+            }
+        }
+        for (subject, last) in served {
+            self.purge(&subject, last).await?;
+        }
+        Ok(())
+    }
+
+    async fn review_ticket<Wakes: Future<Output = bool>>(
+        &self,
+        waitlist: &Waitlist,
+        ticket: &[Listed],
+        requests: &[(u64, Bytes)],
+        wakes: &impl Fn(Review) -> Wakes,
+    ) -> Result<(), QueueError> {
+        let mut woken = Vec::new();
+        for chunk in ticket.chunks(CONCURRENCY) {
+            let loaded =
+                try_join_all(chunk.iter().map(|listed| self.load(&listed.subject))).await?;
+            let reviewing = chunk.iter().zip(loaded).map(async |(listed, message)| {
+                let message = message.filter(|message| message.is_meant_by(listed))?;
+                let later = requests.iter().filter(|(sequence, _)| *sequence > listed.sequence);
+                let notes: Arc<[Bytes]> = later.map(|(_, note)| note.clone()).collect();
+                let review = |(_, payload): &(JobId, Bytes)| {
+                    wakes(Review {
+                        payload: payload.clone(),
+                        cause: waitlist.cause,
+                        notes: Arc::clone(&notes),
+                    })
+                };
+                let answers = join_all(message.jobs.iter().map(review)).await;
+                let chosen = message
+                    .jobs
+                    .iter()
+                    .zip(answers)
+                    .filter_map(|(job, wakes)| wakes.then_some(job));
+                Some(Listed::new(&message.subject, chosen)).filter(|listed| !listed.jobs.is_empty())
+            });
+            woken.extend(join_all(reviewing).await.into_iter().flatten());
+        }
+        if woken.is_empty() { Ok(()) } else { self.wake(waitlist, woken).await }
+    }
+}

@@ -1,0 +1,136 @@
+//! The window: the jobs that a worker has in memory, and who may have how many (docs/scheduler.md).
+//!
+//! A job is first *pulled*, and then *admitted* in the order of fair queuing. If it cannot proceed, it gives its
+//! admission back and waits in the *buffer* for its tenant and cause, or else on the waitlist behind that buffer. The
+//! scheduler refills a buffer as its jobs leave. So a backlog moves as fast as it is taken, and stands still while
+//! nothing is taken.
+//!
+//! Sizes are in bytes. A small job counts as `delivery.window_bytes / delivery.window`, so both limits hold.
+
+mod buffers;
+mod occupancy;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fair_queue::FairSemaphore;
+use model::Class;
+use parking_lot::Mutex;
+use queue::{Demand, Lane, Pulled, Stage};
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+
+pub(crate) use self::buffers::BufferKey;
+use self::buffers::Buffers;
+pub(crate) use self::occupancy::Occupancy;
+
+/// A job gives its place back if it cannot proceed for this long.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The parts of the window, as divisors: for admitted jobs, for all buffers, and for the jobs that are next in line for
+/// admission. That last part exists for the new jobs of each class, and for each tenant's jobs that had to wait.
+const ADMITTED_PART: u64 = 3;
+const BUFFERED_PART: u64 = 3;
+const IN_LINE_PART: u64 = 20;
+
+/// The window of a worker.
+#[derive(Debug)]
+pub(crate) struct Window {
+    size: u64,
+    min_job_size: u64,
+    admission: FairSemaphore,
+    state: Mutex<State>,
+    /// Signals that there may be room for more jobs.
+    changed: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    used: u64,
+    /// The jobs that were pulled without a promotion, and wait for admission.
+    new_jobs: HashMap<(Lane, Class), u64>,
+    buffers: Buffers,
+}
+
+impl Window {
+    /// A window for about this many `jobs` and `bytes`. Each pull can exceed it by one message.
+    pub(crate) fn new(jobs: usize, bytes: u64) -> Arc<Self> {
+        let state = State { used: 0, new_jobs: HashMap::new(), buffers: Buffers::new(bytes) };
+        Arc::new(Self {
+            size: bytes,
+            min_job_size: (bytes / jobs as u64).max(1),
+            admission: FairSemaphore::new(bytes / ADMITTED_PART),
+            state: Mutex::new(state),
+            changed: Notify::new(),
+        })
+    }
+
+    /// Sets the number of lanes that the worker pulls.
+    pub(crate) fn set_lanes(&self, lanes: usize) {
+        self.state.lock().buffers.in_line = self.size / IN_LINE_PART / lanes.max(1) as u64;
+        self.changed.notify_waiters();
+    }
+
+    /// Measures how fast jobs leave the buffers. Call it once a second.
+    pub(crate) fn measure(&self) {
+        self.state.lock().buffers.measure();
+        self.changed.notify_waiters();
+    }
+
+    /// Resolves when there may be room for more jobs.
+    pub(crate) fn changed(&self) -> Notified<'_> {
+        self.changed.notified()
+    }
+
+    /// Waits until jobs may be pulled from a stream, and returns how many, and how many bytes. Promoted jobs have their
+    /// room in a buffer already.
+    pub(crate) async fn room(&self, lane: Lane, class: Class, stage: Stage) -> (usize, usize) {
+        loop {
+            let changed = self.changed();
+            if let Some(bytes) = self.room_now(lane, class, stage) {
+                return (bytes.div_ceil(self.min_job_size) as usize, bytes as usize);
+            }
+            changed.await;
+        }
+    }
+
+    fn room_now(&self, lane: Lane, class: Class, stage: Stage) -> Option<u64> {
+        let state = self.state.lock();
+        let free = self.size.saturating_sub(state.used);
+        let in_line = state.new_jobs.get(&(lane, class)).copied().unwrap_or_default();
+        let room = match stage {
+            Stage::Ready => free.min(buffers::refill(in_line, state.buffers.in_line)),
+            Stage::Waiting => free,
+        };
+        (room > 0).then_some(room)
+    }
+
+    /// Counts a job that was just pulled.
+    pub(crate) fn occupy(self: &Arc<Self>, lane: Lane, class: Class, job: &Pulled) -> Occupancy {
+        let size = (job.payload.len() as u64).max(self.min_job_size);
+        Occupancy::new(Arc::clone(self), lane, class, size, job.promoted_for.clone())
+    }
+
+    /// Whether the buffer `key`, should be refilled. Also notes that it has a waitlist.
+    pub(crate) fn wants_more(&self, key: &BufferKey) -> bool {
+        let mut state = self.state.lock();
+        state.buffers.wanted(key) > 0 && state.used < self.size
+    }
+
+    /// The jobs with which to refill the buffer `key`. They are expected from now on.
+    pub(crate) fn demand(&self, key: &BufferKey) -> Demand {
+        let buffers = &mut self.state.lock().buffers;
+        let bytes = buffers.wanted(key).max(1);
+        buffers.expect(key, 0, bytes);
+        Demand { cause: key.cause, bytes, min_job_bytes: self.min_job_size }
+    }
+
+    /// Expects the `promoted` bytes in place of those that were `demanded`.
+    pub(crate) fn expect(&self, key: &BufferKey, demanded: u64, promoted: u64) {
+        self.state.lock().buffers.expect(key, demanded, promoted);
+    }
+}
+
+#[cfg(test)]
+mod tests;

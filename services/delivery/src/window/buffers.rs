@@ -1,0 +1,154 @@
+//! The buffers of a window: how many jobs each may have, and when it is refilled. Nothing here knows what a destination
+//! is: a buffer's size follows from how fast its jobs leave.
+
+use std::collections::HashMap;
+
+use model::{Class, Tenant};
+use queue::{Cause, Lane};
+
+use super::{BUFFERED_PART, IN_LINE_PART};
+
+/// A buffer is refilled with the jobs that leave it in this many seconds, and holds at most twice as many.
+const SECONDS: u64 = 3;
+/// While no jobs leave, a destination's buffer is refilled to this part of the window, as a divisor.
+const STILL_PART: u64 = 80;
+/// A waitlist counts as a backlog for this many measurements after it was last seen.
+const BACKLOG_SECONDS: u8 = 3;
+
+/// Names a buffer.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct BufferKey {
+    pub(crate) lane: Lane,
+    pub(crate) class: Class,
+    pub(crate) tenant: Tenant,
+    pub(crate) cause: Cause,
+}
+
+#[derive(Debug)]
+pub(super) struct Buffers {
+    window: u64,
+    /// The jobs that are kept in line for admission, for one stream or one buffer.
+    pub(super) in_line: u64,
+    by_key: HashMap<BufferKey, Buffer>,
+    /// The sums of the levels.
+    used: u64,
+    by_tenant: HashMap<Tenant, u64>,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Buffer {
+    /// The jobs in it.
+    pub(super) level: u64,
+    /// The jobs that are promoted and not pulled yet. Negative if more have come than were expected.
+    pub(super) coming: i64,
+    /// The jobs that were promoted since the last measurement.
+    promoted: i64,
+    /// The jobs that have left it since the last measurement, and that leave it in a second.
+    pub(super) left: u64,
+    rate: u64,
+    /// The number of jobs that had no room in it, and could not go to the queue because they are being sent.
+    pub(super) stalled: u32,
+    /// Above zero while jobs wait behind it in the queue.
+    backlog: u8,
+}
+
+impl Buffer {
+    pub(super) fn has_backlog(&self) -> bool {
+        self.backlog > 0
+    }
+
+    pub(super) fn record_backlog(&mut self) {
+        self.backlog = BACKLOG_SECONDS;
+    }
+
+    /// The jobs in it and on their way.
+    pub(super) fn held(&self) -> u64 {
+        self.level + self.coming.max(0).unsigned_abs()
+    }
+}
+
+/// What is missing from `target`, once that is a quarter. Smaller refills would cost more for each job.
+pub(super) fn refill(held: u64, target: u64) -> u64 {
+    if 4 * held <= 3 * target { target - held } else { 0 }
+}
+
+/// Whether jobs with this `cause` wait only for admission, once they are promoted.
+pub(super) fn ends_with_admission(cause: Cause) -> bool {
+    matches!(cause, Cause::Turn | Cause::Time | Cause::Suspension(_))
+}
+
+impl Buffers {
+    pub(super) fn new(window: u64) -> Self {
+        let in_line = window / IN_LINE_PART;
+        Self { window, in_line, by_key: HashMap::new(), used: 0, by_tenant: HashMap::new() }
+    }
+
+    pub(super) fn get(&self, key: &BufferKey) -> Buffer {
+        self.by_key.get(key).copied().unwrap_or_default()
+    }
+
+    pub(super) fn get_mut(&mut self, key: &BufferKey) -> &mut Buffer {
+        self.by_key.entry(key.clone()).or_default()
+    }
+
+    pub(super) fn add(&mut self, key: &BufferKey, size: u64) {
+        self.get_mut(key).level += size;
+        self.used += size;
+        *self.by_tenant.entry(key.tenant.clone()).or_default() += size;
+    }
+
+    pub(super) fn remove(&mut self, key: &BufferKey, size: u64) {
+        self.get_mut(key).level -= size;
+        self.used -= size;
+        *self.by_tenant.entry(key.tenant.clone()).or_default() -= size;
+    }
+
+    /// The most that the buffer `key` may hold now.
+    ///
+    /// Jobs that will leave within seconds may take any free room. Beyond those, a buffer has a dynamic threshold
+    /// (Choudhury and Hahne, 1998): a tenant holds at most twice of what stays free, and each of its buffers at most what
+    /// the tenant has left. So no tenant and no cause can take the room of a later one.
+    pub(super) fn limit(&self, key: &BufferKey) -> u64 {
+        let Buffer { level, rate, .. } = self.get(key);
+        let free = (self.window / BUFFERED_PART).saturating_sub(self.used - level);
+        let of_tenant = self.by_tenant.get(&key.tenant).copied().unwrap_or_default() - level;
+        let threshold = (2 * free).saturating_sub(of_tenant) / 4;
+        let moving = free.min(2 * SECONDS * rate);
+        match key.cause {
+            cause if ends_with_admission(cause) => threshold.min(2 * self.in_line),
+            // Each of these jobs waits for a timeout of its own, so more of them are faster.
+            Cause::Dns | Cause::Connection => threshold.max(moving),
+            _ => threshold.min(2 * self.window / STILL_PART).max(moving),
+        }
+    }
+
+    /// How much to promote for the buffer `key`. Also notes that it has a waitlist.
+    pub(super) fn wanted(&mut self, key: &BufferKey) -> u64 {
+        // Even without any room, a tenant's mail that can leave is promoted one message at a time.
+        let target = (self.limit(key) / 2).max(ends_with_admission(key.cause).into());
+        let buffer = self.get_mut(key);
+        buffer.record_backlog();
+        buffer.coming = buffer.coming.max(0);
+        refill(buffer.held(), target)
+    }
+
+    /// Expects `after` in place of `before`.
+    pub(super) fn expect(&mut self, key: &BufferKey, before: u64, after: u64) {
+        let more = after.cast_signed() - before.cast_signed();
+        let buffer = self.get_mut(key);
+        buffer.coming += more;
+        buffer.promoted += more;
+    }
+
+    /// Call it once a second.
+    pub(super) fn measure(&mut self) {
+        self.by_tenant.retain(|_, level| *level > 0);
+        self.by_key.retain(|_, buffer| {
+            buffer.rate = std::mem::take(&mut buffer.left).max(buffer.rate * 3 / 4);
+            // Jobs that have not come within a second went to another worker of the same lane.
+            buffer.coming = buffer.coming.min(std::mem::take(&mut buffer.promoted).max(0));
+            buffer.backlog = buffer.backlog.saturating_sub(1);
+            buffer.level > 0 || buffer.stalled > 0 || buffer.has_backlog()
+        });
+    }
+}

@@ -1,0 +1,192 @@
+//! A job's place in the window.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fair_queue::{FairPermit, Flow};
+use model::{Class, Tenant};
+use parking_lot::Mutex;
+use queue::{Cause, Lane};
+use tokio::time::timeout;
+
+use super::buffers::ends_with_admission;
+use super::{BufferKey, PATIENCE, State, Window};
+
+/// The room that a job takes in the window. Dropping this frees it.
+#[derive(Debug)]
+pub(crate) struct Occupancy {
+    window: Arc<Window>,
+    lane: Lane,
+    class: Class,
+    size: u64,
+    /// Locked before the window's state.
+    place: Mutex<Place>,
+    admission: Mutex<Option<FairPermit>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Place {
+    /// Pulled without a promotion, and not admitted yet.
+    New,
+    /// It waits in this buffer.
+    Buffer(BufferKey),
+    /// It is stalled in its session, and this buffer has no room for it.
+    Stalled(BufferKey),
+    /// It proceeds, or is on its way back to the queue.
+    Moving,
+}
+
+impl Occupancy {
+    pub(super) fn new(
+        window: Arc<Window>,
+        lane: Lane,
+        class: Class,
+        size: u64,
+        promoted_for: Option<(Tenant, Cause)>,
+    ) -> Self {
+        let mut state = window.state.lock();
+        state.used += size;
+        let place = if let Some((tenant, cause)) = promoted_for {
+            let key = BufferKey { lane, class, tenant, cause };
+            state.buffers.add(&key, size);
+            state.buffers.get_mut(&key).coming -= size.cast_signed();
+            Place::Buffer(key)
+        } else {
+            *state.new_jobs.entry((lane, class)).or_default() += size;
+            Place::New
+        };
+        drop(state);
+        Self { window, lane, class, size, place: Mutex::new(place), admission: Mutex::default() }
+    }
+
+    /// Waits for admission as a job of `flow` that has been ready for `age`. Returns false if the job must wait in the
+    /// queue instead, because it would hold up the stream behind it.
+    pub(crate) async fn admit(&self, flow: Flow, tenant: &Tenant, age: Duration) -> bool {
+        let mut admission = std::pin::pin!(self.window.admission.acquire(flow, self.size));
+        let mut patience = PATIENCE.saturating_sub(age);
+        let permit = loop {
+            match timeout(patience, &mut admission).await {
+                Ok(permit) => break permit,
+                Err(_) if self.wait_for(tenant, self.cause().unwrap_or(Cause::Turn)) => {}
+                Err(_) => return false,
+            }
+            patience = PATIENCE;
+        };
+        *self.admission.lock() = Some(permit);
+        if self.cause().is_none_or(ends_with_admission) {
+            self.proceed();
+        }
+        true
+    }
+
+    /// The cause of the buffer that the job is in.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        match &*self.place.lock() {
+            Place::Buffer(key) => Some(key.cause),
+            Place::New | Place::Stalled(_) | Place::Moving => None,
+        }
+    }
+
+    /// Whether mail like this job waits in the queue for `cause`.
+    pub(crate) fn has_backlog(&self, tenant: &Tenant, cause: Cause) -> bool {
+        self.window.state.lock().buffers.get(&self.key(tenant, cause)).has_backlog()
+    }
+
+    /// Whether mail like this job is stalled in more sessions than its buffer has room for.
+    pub(crate) fn has_too_many_stalled(&self, tenant: &Tenant) -> bool {
+        self.window.state.lock().buffers.get(&self.key(tenant, Cause::Connection)).stalled > 0
+    }
+
+    /// Lets the job wait in the buffer for `cause`, without its admission. Returns false if there is no room: the job
+    /// must then go to the waitlist. It keeps its admission until it is stored, which is the backpressure on that.
+    pub(crate) fn wait_for(&self, tenant: &Tenant, cause: Cause) -> bool {
+        let key = self.key(tenant, cause);
+        let mut place = self.place.lock();
+        let mut state = self.window.state.lock();
+        let limit = state.buffers.limit(&key);
+        let buffer = state.buffers.get(&key);
+        let fits = match &*place {
+            Place::Buffer(own) if *own == key => buffer.level - self.size < limit,
+            // A job that has not waited yet gets in line behind a backlog, unless that has nearly ended.
+            Place::New | Place::Moving if buffer.has_backlog() => buffer.held() < limit / 4,
+            _ => buffer.level < limit,
+        };
+        if fits {
+            state.buffers.add(&key, self.size);
+        } else {
+            state.buffers.get_mut(&key).record_backlog();
+        }
+        let has_left = !matches!(&*place, Place::Buffer(own) if *own == key);
+        let next = if fits { Place::Buffer(key) } else { Place::Moving };
+        self.leave(&std::mem::replace(&mut *place, next), has_left, &mut state);
+        drop((state, place));
+        if fits {
+            self.release_admission();
+        }
+        fits
+    }
+
+    /// Like [`Self::wait_for`], for a job that is stalled in its session. Without room, it keeps its admission.
+    pub(crate) fn stall(&self, tenant: &Tenant) {
+        let key = self.key(tenant, Cause::Connection);
+        let mut place = self.place.lock();
+        let mut state = self.window.state.lock();
+        let fits = state.buffers.get(&key).level < state.buffers.limit(&key);
+        let next = if fits {
+            state.buffers.add(&key, self.size);
+            Place::Buffer(key)
+        } else {
+            state.buffers.get_mut(&key).stalled += 1;
+            Place::Stalled(key)
+        };
+        self.leave(&std::mem::replace(&mut *place, next), true, &mut state);
+        drop((state, place));
+        if fits {
+            self.release_admission();
+        }
+    }
+
+    /// Lets another job be admitted.
+    pub(crate) fn release_admission(&self) {
+        let admission = self.admission.lock().take();
+        drop(admission);
+    }
+
+    /// Takes the job out of its buffer, because its wait is over.
+    pub(crate) fn proceed(&self) {
+        let mut place = self.place.lock();
+        if *place != Place::Moving {
+            let before = std::mem::replace(&mut *place, Place::Moving);
+            self.leave(&before, true, &mut self.window.state.lock());
+        }
+    }
+
+    /// Frees `place`. Only a job that `has_left` its cause behind counts for the rate of a buffer.
+    fn leave(&self, place: &Place, has_left: bool, state: &mut State) {
+        match place {
+            Place::Moving => return,
+            Place::New => *state.new_jobs.entry((self.lane, self.class)).or_default() -= self.size,
+            Place::Stalled(key) => state.buffers.get_mut(key).stalled -= 1,
+            Place::Buffer(key) => {
+                state.buffers.remove(key, self.size);
+                state.buffers.get_mut(key).left += if has_left { self.size } else { 0 };
+            }
+        }
+        self.window.changed.notify_waiters();
+    }
+
+    fn key(&self, tenant: &Tenant, cause: Cause) -> BufferKey {
+        BufferKey { lane: self.lane, class: self.class, tenant: tenant.clone(), cause }
+    }
+}
+
+impl Drop for Occupancy {
+    fn drop(&mut self) {
+        self.proceed();
+        let mut state = self.window.state.lock();
+        if state.used >= self.window.size {
+            self.window.changed.notify_waiters();
+        }
+        state.used -= self.size;
+    }
+}

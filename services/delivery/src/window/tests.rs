@@ -1,0 +1,106 @@
+use fair_queue::Flow;
+use futures_util::FutureExt as _;
+use model::Tenant;
+use queue::{Cause, LaneMap, Tag};
+use tokio::task::unconstrained;
+
+use super::*;
+
+/// A job has the size 1 in it.
+fn window() -> Arc<Window> {
+    Window::new(9600, 9600)
+}
+
+fn key(tenant: &str, cause: Cause) -> BufferKey {
+    let lane = LaneMap::new(1, &[]).lanes().next().unwrap();
+    BufferKey { lane, class: Class::Bulk, tenant: tenant.parse().unwrap(), cause }
+}
+
+fn destination(number: u32) -> Cause {
+    Cause::Destination(Tag::of(&number))
+}
+
+fn job(window: &Arc<Window>, promoted_for: Option<(Tenant, Cause)>) -> Occupancy {
+    Occupancy::new(Arc::clone(window), key("any", Cause::Turn).lane, Class::Bulk, 1, promoted_for)
+}
+
+/// As many jobs as the buffer `key` takes.
+fn fill(window: &Arc<Window>, key: &BufferKey) -> Vec<Occupancy> {
+    let jobs = std::iter::repeat_with(|| job(window, None));
+    jobs.take_while(|job| job.wait_for(&key.tenant, key.cause)).collect()
+}
+
+/// The jobs that the scheduler would promote now.
+fn promote(window: &Arc<Window>, key: &BufferKey) -> Vec<Occupancy> {
+    let count = if window.wants_more(key) { window.demand(key).bytes } else { 0 };
+    (0..count).map(|_| job(window, Some((key.tenant.clone(), key.cause)))).collect()
+}
+
+#[tokio::test]
+async fn a_backlog_stands_still_until_jobs_leave_and_then_follows_their_rate() {
+    let window = window();
+    let key = key("acme", destination(1));
+    let mut jobs = promote(&window, &key);
+    assert_eq!((jobs.len(), promote(&window, &key).len()), (120, 0));
+    for (left, level) in [(10, 110), (100, 300), (200, 600)] {
+        jobs.truncate(jobs.len() - left);
+        window.measure();
+        jobs.extend(promote(&window, &key));
+        assert_eq!(jobs.len(), level);
+    }
+}
+
+#[tokio::test]
+async fn a_new_job_gets_in_line_behind_a_backlog() {
+    let window = window();
+    let key = key("acme", destination(1));
+    let mut jobs = fill(&window, &key);
+    assert_eq!(jobs.len(), 240);
+    jobs.truncate(100);
+    assert!(fill(&window, &key).is_empty());
+    jobs.truncate(50);
+    assert_eq!(fill(&window, &key).len(), 10, "the backlog has ended");
+}
+
+#[tokio::test]
+async fn no_number_of_stuck_buffers_takes_the_room_of_another_tenant() {
+    let window = window();
+    let causes = [Cause::Dns, Cause::Connection].into_iter().chain((0..1000).map(destination));
+    let _stuck: Vec<_> = causes.map(|cause| fill(&window, &key("rival", cause))).collect();
+    assert_eq!(fill(&window, &key("acme", destination(1))).len(), 240);
+    assert!(!promote(&window, &key("rival", Cause::Turn)).is_empty(), "its other mail moves on");
+}
+
+#[tokio::test]
+async fn jobs_that_went_to_another_worker_are_not_expected_for_long() {
+    let window = window();
+    let key = key("acme", Cause::Turn);
+    window.demand(&key);
+    for wants_more in [false, false, true] {
+        assert_eq!(window.wants_more(&key), wants_more);
+        window.measure();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_jobs_that_are_not_admitted_do_not_hold_up_their_stream() {
+    let window = window();
+    let BufferKey { lane, class, tenant, .. } = key("acme", Cause::Turn);
+    let flow = Flow { tenant: Some(tenant.clone()), ..Flow::of_class(class) };
+    let admit = async |age| {
+        let job = job(&window, None);
+        job.admit(flow.clone(), &tenant, age).await.then_some(job)
+    };
+    let admitted = std::iter::from_fn(|| unconstrained(admit(Duration::ZERO)).now_or_never()?);
+    let admitted: Vec<_> = admitted.collect();
+    assert_eq!(admitted.len(), 2134);
+    let in_line: Vec<_> = (0..480).map(|_| job(&window, None)).collect();
+    assert_eq!(window.room_now(lane, class, Stage::Ready), None);
+    assert!(window.room_now(lane, Class::Transactional, Stage::Ready).is_some());
+    drop(in_line);
+
+    let _backlog = promote(&window, &key("acme", Cause::Turn));
+    let began = tokio::time::Instant::now();
+    assert!(admit(PATIENCE / 5).await.is_none());
+    assert_eq!(began.elapsed(), PATIENCE * 4 / 5);
+}
