@@ -1,0 +1,104 @@
+//! The MX hosts of a world, and the ledger of what they have accepted.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, sleep};
+
+use crate::world::{Behaviour, World};
+
+/// All MX hosts.
+pub(crate) struct MxHosts {
+    world: Arc<World>,
+    /// The local part of each accepted recipient, with its time.
+    pub(crate) ledger: Mutex<Vec<(String, Instant)>>,
+    greylisted: Mutex<BTreeSet<String>>,
+    /// For each group, when it has accepted recipients in the last second.
+    recent: Mutex<Vec<VecDeque<Instant>>>,
+}
+
+impl MxHosts {
+    pub(crate) fn start(listener: TcpListener, world: &Arc<World>) -> Arc<Self> {
+        let hosts = Arc::new(Self {
+            world: Arc::clone(world),
+            ledger: Mutex::default(),
+            greylisted: Mutex::default(),
+            recent: Mutex::new(vec![VecDeque::new(); world.groups.len()]),
+        });
+        let serving = Arc::clone(&hosts);
+        tokio::spawn(async move {
+            while let Ok((socket, SocketAddr::V4(dialled))) = listener.accept().await {
+                let group = usize::from(dialled.ip().octets()[1]);
+                tokio::spawn(Arc::clone(&serving).serve(BufReader::new(socket), group));
+            }
+        });
+        hosts
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        mut socket: BufReader<TcpStream>,
+        group: usize,
+    ) -> std::io::Result<()> {
+        let behaviour = self.world.groups[group].behaviour;
+        let mut replies = String::from("220 mx.test\r\n");
+        let mut recipient = None;
+        let mut is_in_data = false;
+        loop {
+            // Pipelined commands share a round trip.
+            if !replies.is_empty() && socket.buffer().is_empty() {
+                sleep(self.world.groups[group].round_trip).await;
+                socket.write_all(std::mem::take(&mut replies).as_bytes()).await?;
+            }
+            let mut line = String::new();
+            if socket.read_line(&mut line).await? == 0 {
+                return Ok(());
+            }
+            replies += match line.get(..4).unwrap_or(&line) {
+                ".\r\n" if behaviour != Behaviour::Stalls => {
+                    is_in_data = false;
+                    self.ledger.lock().extend(recipient.take().map(|to| (to, Instant::now())));
+                    "250 2.0.0 accepted\r\n"
+                }
+                _ if is_in_data => "",
+                "EHLO" => "250-mx.test\r\n250 PIPELINING\r\n",
+                "RCPT" => {
+                    let local_part = line.split(['<', '@']).nth(1).unwrap_or_default();
+                    let refusal = self.refusal(group, local_part);
+                    recipient = refusal.is_none().then(|| local_part.to_owned());
+                    refusal.unwrap_or("250 2.1.5 ok\r\n")
+                }
+                "DATA" if recipient.is_none() => "554 5.5.1 no valid recipients\r\n",
+                "DATA" => {
+                    is_in_data = true;
+                    "354 go on\r\n"
+                }
+                "QUIT" => "221 2.0.0 bye\r\n",
+                _ => "250 2.0.0 ok\r\n",
+            };
+        }
+    }
+
+    fn refusal(&self, group: usize, recipient: &str) -> Option<&'static str> {
+        match self.world.groups[group].behaviour {
+            Behaviour::Greylists if self.greylisted.lock().insert(recipient.to_owned()) => {
+                Some("450 4.2.0 greylisted, try again later\r\n")
+            }
+            Behaviour::HiddenLimit(per_second) => {
+                let recent = &mut self.recent.lock()[group];
+                recent.retain(|at| at.elapsed() < Duration::from_secs(1));
+                if recent.len() >= per_second as usize {
+                    return Some("450 4.7.1 rate limit exceeded, too many messages, slow down\r\n");
+                }
+                recent.push_back(Instant::now());
+                None
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Runs real workers in worlds that a seed draws, and checks the promises of the scheduler (docs/scheduler.md).
+//!
+//! `make proof WHAT=scheduler SEEDS=17..18` repeats one world. With `SIMULATION_LOG=debug`, it shows the workers' log.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "a test, with servers of its own"
+)]
+
+mod contract;
+mod edges;
+mod properties;
+mod run;
+mod world;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context as _;
+use parking_lot::Mutex;
+
+use crate::world::World;
+
+/// The worlds of `make test`, unless `SIMULATION_SEEDS` names others. They take little CPU, and have different shapes.
+const SEEDS: [u64; 7] = [4, 6, 8, 9, 13, 14, 19];
+
+/// Each world runs in a process of its own, which is this test again, on the simulated kernel.
+#[test]
+fn the_scheduler_keeps_its_promises_in_any_world() -> anyhow::Result<()> {
+    if let Ok(seed) = std::env::var("SIMULATION_SEED") {
+        return simulate(seed.parse()?);
+    }
+    let kernel = build_kernel()?;
+    let seeds = Mutex::new(seeds()?.into_iter());
+    let next_seed = || seeds.lock().next();
+    let failed = Mutex::new(Vec::new());
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some(seed) = next_seed() {
+                    if !passes_in_child(&kernel, seed) {
+                        failed.lock().push(seed);
+                    }
+                }
+            });
+        }
+    });
+    let failed = failed.into_inner();
+    anyhow::ensure!(failed.is_empty(), "the worlds of these seeds violate a promise: {failed:?}");
+    Ok(())
+}
+
+fn seeds() -> anyhow::Result<Vec<u64>> {
+    let Ok(seeds) = std::env::var("SIMULATION_SEEDS") else {
+        return Ok(SEEDS.to_vec());
+    };
+    let (first, end) = seeds.split_once("..").context("write SIMULATION_SEEDS as 0..100")?;
+    Ok((first.parse::<u64>()?..end.parse()?).collect())
+}
+
+fn build_kernel() -> anyhow::Result<PathBuf> {
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/edges/kernel.c");
+    let kernel = Path::new(env!("CARGO_TARGET_TMPDIR")).join("simulated-kernel.so");
+    // Another run may have the library loaded, so it is replaced and not overwritten.
+    let built = kernel.with_extension(std::process::id().to_string());
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-O1", source, "-o"]).arg(&built);
+    anyhow::ensure!(compiler.status().context("run cc")?.success(), "{source} does not compile");
+    std::fs::rename(built, &kernel)?;
+    Ok(kernel)
+}
+
+/// Whether the world of `seed` keeps the promises. If not, prints its report.
+fn passes_in_child(kernel: &Path, seed: u64) -> bool {
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "the_scheduler_keeps_its_promises_in_any_world"])
+        .args(["--test-threads=1", "--nocapture"])
+        .env("LD_PRELOAD", kernel)
+        .env("SIMULATION_SEED", seed.to_string())
+        .output()
+        .unwrap();
+    if !output.status.success() || std::env::var_os("SIMULATION_LOG").is_some() {
+        eprintln!("{}", String::from_utf8_lossy(&output.stderr));
+    }
+    output.status.success()
+}
+
+fn simulate(seed: u64) -> anyhow::Result<()> {
+    let world = World::draw(seed);
+    let control = run::run(&world.control())?;
+    if let Ok(filter) = std::env::var("SIMULATION_LOG") {
+        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+        log.with_timer(tracing_subscriber::fmt::time::uptime()).init();
+    }
+    let outcome = run::run(&world)?;
+    eprintln!("Seed {seed}: {}", properties::timeline(&world, &outcome));
+    let violations = properties::violations(&world, &outcome, &control);
+    anyhow::ensure!(violations.is_empty(), "\n{}", violations.join("\n"));
+    Ok(())
+}
