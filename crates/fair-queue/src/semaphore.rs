@@ -10,8 +10,8 @@ use crate::{FairQueue, Flow};
 
 /// One permit in this many is in the reserve.
 const RESERVE: u64 = 3;
-/// The reserve has room for this many sparse flows.
-const SPARSE_FLOWS: u64 = 16;
+/// A flow is sparse while it holds at most this fraction of what is free. So the reserve always has room for another.
+const SPARSE_SHARE: u64 = 4;
 
 /// A semaphore with a [`FairQueue`] of waiters. Cheap to clone.
 ///
@@ -67,6 +67,16 @@ impl FairSemaphore {
         }
     }
 
+    /// The permits, if they are free and nobody else waits for them.
+    pub fn try_acquire(&self, flow: Flow, amount: u64) -> Option<FairPermit> {
+        let mut state = self.0.lock();
+        let is_free = state.waiters.is_empty() && state.used + amount <= state.unreserved();
+        is_free.then(|| {
+            state.count(&flow, amount);
+            FairPermit { semaphore: self.clone(), flow, amount }
+        })
+    }
+
     fn grant(&self) {
         while let Some((flow, Waiter { amount, grant })) = self.next() {
             // If the waiter has just gone, this drops the permit again.
@@ -81,8 +91,7 @@ impl FairSemaphore {
             let flow = state.next_flow()?.clone();
             let waiter = state.waiters.pop_from(&flow)?;
             if !waiter.grant.is_closed() {
-                state.used += waiter.amount;
-                *state.held.entry(flow.clone()).or_default() += waiter.amount;
+                state.count(&flow, waiter.amount);
                 return Some((flow, waiter));
             }
         }
@@ -90,6 +99,11 @@ impl FairSemaphore {
 }
 
 impl State {
+    fn count(&mut self, flow: &Flow, amount: u64) {
+        self.used += amount;
+        *self.held.entry(flow.clone()).or_default() += amount;
+    }
+
     fn unreserved(&self) -> u64 {
         self.capacity - self.capacity / RESERVE
     }
@@ -99,7 +113,7 @@ impl State {
         let fits = |waiter: &Waiter, limit| self.used + waiter.amount <= limit;
         let is_sparse = |flow: &Flow| {
             let held = self.held.get(flow).copied().unwrap_or_default();
-            held <= self.capacity / RESERVE / SPARSE_FLOWS
+            held <= (self.capacity - self.used) / SPARSE_SHARE
         };
         let in_turn = self.waiters.next(|_, _| true);
         let in_turn = in_turn.filter(|(_, waiter)| fits(waiter, self.unreserved()));
@@ -138,7 +152,7 @@ mod tests {
         let semaphore = FairSemaphore::new(480);
         let first = all(&semaphore, "acme");
         let second = all(&semaphore, "shop");
-        assert_eq!((first.len(), second.len()), (320, 11));
+        assert_eq!((first.len(), second.len()), (320, 33));
         drop((first, second));
         assert_eq!(all(&semaphore, "shop").len(), 320, "cancelled waiters keep no permit");
     }

@@ -95,14 +95,12 @@ impl Intake {
             return;
         };
         let age = self.clock.now().duration_since(active.times.stored).unsigned_abs();
-        let waited_for = active.occupancy.cause();
-        let is_admitted = tokio::select! {
+        let admitted = tokio::select! {
             biased;
-            is_admitted = active.occupancy.admit(active.flow(), &active.job.tenant, age) => is_admitted,
+            admitted = active.occupancy.admit(active.flow(), &active.job.tenant, age) => admitted,
             () = self.settler.shutdown.requested() => return Box::pin(active.give_back()).await,
         };
-        let own_cause = waited_for.filter(|cause| !cause.is_timed());
-        self.dispatch(active, (!is_admitted).then(|| own_cause.unwrap_or(Cause::Turn))).await;
+        self.dispatch(active, admitted.err()).await;
     }
 
     /// Like [`take`](Self::take), for a job that is in progress already. With a cause that it `must_wait` for, it is only

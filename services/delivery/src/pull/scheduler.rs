@@ -12,7 +12,7 @@ use std::time::Duration;
 use fair_queue::{Flow, Turns};
 use futures_util::future::join_all;
 use model::{Class, Tenant, Timestamp};
-use queue::{Cause, Lane, Waitlist, WaitlistReader, Waitlists};
+use queue::{Cause, Lane, Tag, Waitlist, WaitlistReader, Waitlists};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -120,6 +120,8 @@ impl Scheduler<'_> {
             let cause = match *cause {
                 _ if *until <= now => Cause::Time,
                 Cause::Suspension(tag) if orders.is_suspension_in_force(tag) => continue,
+                // A tenant can end a thousand suspensions at once, so these share a buffer.
+                Cause::Suspension(_) => Cause::Suspension(Tag::of(&"ended")),
                 cause => cause,
             };
             let key =

@@ -105,7 +105,7 @@ impl Buffers {
 
     /// The most that the buffer `key` may hold now.
     ///
-    /// Jobs that will leave within seconds may take any free room. Beyond those, a buffer has a dynamic threshold
+    /// Jobs that will leave within seconds may take most of the free room. Beyond those, a buffer has a dynamic threshold
     /// (Choudhury and Hahne, 1998): a tenant holds at most twice of what stays free, and each of its buffers at most what
     /// the tenant has left. So no tenant and no cause can take the room of a later one.
     pub(super) fn limit(&self, key: &BufferKey) -> u64 {
@@ -113,7 +113,7 @@ impl Buffers {
         let free = (self.window / BUFFERED_PART).saturating_sub(self.used - level);
         let of_tenant = self.by_tenant.get(&key.tenant).copied().unwrap_or_default() - level;
         let threshold = (2 * free).saturating_sub(of_tenant) / 4;
-        let moving = free.min(2 * SECONDS * rate);
+        let moving = (free - free / 4).min(2 * SECONDS * rate);
         match key.cause {
             cause if ends_with_admission(cause) => threshold.min(2 * self.in_line),
             // Each of these jobs waits for a timeout of its own, so more of them are faster.

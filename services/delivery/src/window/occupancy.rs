@@ -1,6 +1,6 @@
 //! A job's place in the window.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use fair_queue::{FairPermit, Flow};
@@ -21,6 +21,8 @@ pub(crate) struct Occupancy {
     size: u64,
     /// Locked before the window's state.
     place: Mutex<Place>,
+    /// Set when it asks for admission.
+    flow: OnceLock<Flow>,
     admission: Mutex<Option<FairPermit>>,
 }
 
@@ -56,27 +58,49 @@ impl Occupancy {
             Place::New
         };
         drop(state);
-        Self { window, lane, class, size, place: Mutex::new(place), admission: Mutex::default() }
+        Self {
+            window,
+            lane,
+            class,
+            size,
+            place: Mutex::new(place),
+            flow: OnceLock::new(),
+            admission: Mutex::default(),
+        }
     }
 
-    /// Waits for admission as a job of `flow` that has been ready for `age`. Returns false if the job must wait in the
-    /// queue instead, because it would hold up the stream behind it.
-    pub(crate) async fn admit(&self, flow: Flow, tenant: &Tenant, age: Duration) -> bool {
-        let mut admission = std::pin::pin!(self.window.admission.acquire(flow, self.size));
-        let mut patience = PATIENCE.saturating_sub(age);
+    /// Waits for admission as a job of `flow` that has been ready for `age`. An error is the cause for which the job must
+    /// wait in the queue instead, because it would hold up the jobs behind it.
+    pub(crate) async fn admit(
+        &self,
+        flow: Flow,
+        tenant: &Tenant,
+        age: Duration,
+    ) -> Result<(), Cause> {
+        let flow = self.flow.get_or_init(|| flow);
+        let mut admission = std::pin::pin!(self.window.admission.acquire(flow.clone(), self.size));
+        let cause = self.cause().unwrap_or(Cause::Turn);
+        let is_behind_stalled =
+            || ends_with_admission(cause) && !flow.is_proven && self.has_too_many_stalled(tenant);
+        let mut patience =
+            if is_behind_stalled() { Duration::ZERO } else { PATIENCE.saturating_sub(age) };
         let permit = loop {
-            match timeout(patience, &mut admission).await {
-                Ok(permit) => break permit,
-                Err(_) if self.wait_for(tenant, self.cause().unwrap_or(Cause::Turn)) => {}
-                Err(_) => return false,
+            if let Ok(permit) = timeout(patience, &mut admission).await {
+                break permit;
+            }
+            if is_behind_stalled() {
+                return Err(Cause::Connection);
+            }
+            if !self.wait_for(tenant, cause) {
+                return Err(if cause.is_timed() { Cause::Turn } else { cause });
             }
             patience = PATIENCE;
         };
         *self.admission.lock() = Some(permit);
-        if self.cause().is_none_or(ends_with_admission) {
+        if ends_with_admission(cause) {
             self.proceed();
         }
-        true
+        Ok(())
     }
 
     /// The cause of the buffer that the job is in.
@@ -126,7 +150,8 @@ impl Occupancy {
         fits
     }
 
-    /// Like [`Self::wait_for`], for a job that is stalled in its session. Without room, it keeps its admission.
+    /// Like [`Self::wait_for`], for a job that is stalled in its session. Without room, it keeps its admission, or its
+    /// place in another buffer.
     pub(crate) fn stall(&self, tenant: &Tenant) {
         let key = self.key(tenant, Cause::Connection);
         let mut place = self.place.lock();
@@ -135,6 +160,8 @@ impl Occupancy {
         let next = if fits {
             state.buffers.add(&key, self.size);
             Place::Buffer(key)
+        } else if matches!(*place, Place::Buffer(_)) {
+            return;
         } else {
             state.buffers.get_mut(&key).stalled += 1;
             Place::Stalled(key)
@@ -152,8 +179,22 @@ impl Occupancy {
         drop(admission);
     }
 
-    /// Takes the job out of its buffer, because its wait is over.
+    /// Takes the job out of its buffer, because its wait is over. If it gets no admission at once, it counts against the
+    /// buffer while it is sent. So jobs that then stall cannot fill the window.
     pub(crate) fn proceed(&self) {
+        let mut admission = self.admission.lock();
+        if admission.is_none() {
+            *admission = self
+                .flow
+                .get()
+                .and_then(|flow| self.window.admission.try_acquire(flow.clone(), self.size));
+        }
+        if admission.is_some() {
+            self.leave_place();
+        }
+    }
+
+    fn leave_place(&self) {
         let mut place = self.place.lock();
         if *place != Place::Moving {
             let before = std::mem::replace(&mut *place, Place::Moving);
@@ -182,7 +223,7 @@ impl Occupancy {
 
 impl Drop for Occupancy {
     fn drop(&mut self) {
-        self.proceed();
+        self.leave_place();
         let mut state = self.window.state.lock();
         if state.used >= self.window.size {
             self.window.changed.notify_waiters();

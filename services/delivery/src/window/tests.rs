@@ -89,7 +89,7 @@ async fn new_jobs_that_are_not_admitted_do_not_hold_up_their_stream() {
     let flow = Flow { tenant: Some(tenant.clone()), ..Flow::of_class(class) };
     let admit = async |age| {
         let job = job(&window, None);
-        job.admit(flow.clone(), &tenant, age).await.then_some(job)
+        job.admit(flow.clone(), &tenant, age).await.is_ok().then_some(job)
     };
     let admitted = std::iter::from_fn(|| unconstrained(admit(Duration::ZERO)).now_or_never()?);
     let admitted: Vec<_> = admitted.collect();
@@ -103,4 +103,29 @@ async fn new_jobs_that_are_not_admitted_do_not_hold_up_their_stream() {
     let began = tokio::time::Instant::now();
     assert!(admit(PATIENCE / 5).await.is_none());
     assert_eq!(began.elapsed(), PATIENCE * 4 / 5);
+}
+
+#[tokio::test]
+async fn a_backlog_whose_sessions_stall_leaves_room_for_other_tenants() {
+    let window = window();
+    let key = key("rival", destination(1));
+    let flow = Flow { tenant: Some(key.tenant.clone()), ..Flow::of_class(key.class) };
+    let mut stalled = Vec::new();
+    for _ in 0..200 {
+        for job in promote(&window, &key) {
+            // As a site does: the job waits there without its admission, and is then taken by a session.
+            let admitted =
+                unconstrained(job.admit(flow.clone(), &key.tenant, Duration::ZERO)).now_or_never();
+            job.release_admission();
+            if admitted.is_some() {
+                job.proceed();
+                job.stall(&key.tenant);
+            }
+            stalled.push(job);
+        }
+        window.measure();
+    }
+    assert!(stalled.len() < 9600 * 2 / 3, "{} jobs are stalled", stalled.len());
+    assert!(window.room_now(key.lane, Class::Transactional, Stage::Ready).is_some());
+    assert!(!promote(&window, &self::key("acme", destination(2))).is_empty());
 }
