@@ -30,7 +30,7 @@ pub(super) struct Buffers {
     /// The jobs that are kept in line for admission, for one stream or one buffer.
     pub(super) in_line: u64,
     by_key: HashMap<BufferKey, Buffer>,
-    /// The sums of the levels.
+    /// The sums of [`Buffer::held`].
     used: u64,
     by_tenant: HashMap<Tenant, u64>,
 }
@@ -40,7 +40,7 @@ pub(super) struct Buffer {
     /// The jobs in it.
     pub(super) level: u64,
     /// The jobs that are promoted and not pulled yet. Negative if more have come than were expected.
-    pub(super) coming: i64,
+    coming: i64,
     /// The jobs that were promoted since the last measurement.
     promoted: i64,
     /// The jobs that have left it since the last measurement, and that leave it in a second.
@@ -92,28 +92,44 @@ impl Buffers {
     }
 
     pub(super) fn add(&mut self, key: &BufferKey, size: u64) {
-        self.get_mut(key).level += size;
-        self.used += size;
-        *self.by_tenant.entry(key.tenant.clone()).or_default() += size;
+        self.resize(key, |buffer| buffer.level += size);
+    }
+
+    /// Adds a job that was promoted for the buffer `key`.
+    pub(super) fn add_promoted(&mut self, key: &BufferKey, size: u64) {
+        self.resize(key, |buffer| {
+            buffer.level += size;
+            buffer.coming -= size.cast_signed();
+        });
     }
 
     pub(super) fn remove(&mut self, key: &BufferKey, size: u64) {
-        self.get_mut(key).level -= size;
-        self.used -= size;
-        *self.by_tenant.entry(key.tenant.clone()).or_default() -= size;
+        self.resize(key, |buffer| buffer.level -= size);
+    }
+
+    /// Applies a `change` of what a buffer holds, and keeps the sums.
+    fn resize(&mut self, key: &BufferKey, change: impl FnOnce(&mut Buffer)) {
+        let buffer = self.get_mut(key);
+        let before = buffer.held();
+        change(buffer);
+        let after = buffer.held();
+        for sum in [&mut self.used, self.by_tenant.entry(key.tenant.clone()).or_default()] {
+            *sum = *sum + after - before;
+        }
     }
 
     /// The most that the buffer `key` may hold now.
     ///
-    /// Jobs that will leave within seconds may take most of the free room. Beyond those, a buffer has a dynamic threshold
-    /// (Choudhury and Hahne, 1998): a tenant holds at most twice of what stays free, and each of its buffers at most what
-    /// the tenant has left. So no tenant and no cause can take the room of a later one.
+    /// A buffer has a dynamic threshold (Choudhury and Hahne, 1998): a tenant holds at most twice of what stays free, and
+    /// each of its buffers at most what the tenant has left. With jobs that will leave within seconds, the tenant may hold
+    /// three times of what stays free. So no tenant and no cause can take the room of a later one.
     pub(super) fn limit(&self, key: &BufferKey) -> u64 {
-        let Buffer { level, rate, .. } = self.get(key);
-        let free = (self.window / BUFFERED_PART).saturating_sub(self.used - level);
-        let of_tenant = self.by_tenant.get(&key.tenant).copied().unwrap_or_default() - level;
+        let buffer = self.get(key);
+        let free = (self.window / BUFFERED_PART).saturating_sub(self.used - buffer.held());
+        let of_tenant =
+            self.by_tenant.get(&key.tenant).copied().unwrap_or_default() - buffer.held();
         let threshold = (2 * free).saturating_sub(of_tenant) / 4;
-        let moving = (free - free / 4).min(2 * SECONDS * rate);
+        let moving = ((3 * free).saturating_sub(of_tenant) / 4).min(2 * SECONDS * buffer.rate);
         match key.cause {
             cause if ends_with_admission(cause) => threshold.min(2 * self.in_line),
             // Each of these jobs waits for a timeout of its own, so more of them are faster.
@@ -135,14 +151,14 @@ impl Buffers {
     /// Expects `after` in place of `before`.
     pub(super) fn expect(&mut self, key: &BufferKey, before: u64, after: u64) {
         let more = after.cast_signed() - before.cast_signed();
-        let buffer = self.get_mut(key);
-        buffer.coming += more;
-        buffer.promoted += more;
+        self.resize(key, |buffer| {
+            buffer.coming += more;
+            buffer.promoted += more;
+        });
     }
 
     /// Call it once a second.
     pub(super) fn measure(&mut self) {
-        self.by_tenant.retain(|_, level| *level > 0);
         self.by_key.retain(|_, buffer| {
             buffer.rate = std::mem::take(&mut buffer.left).max(buffer.rate * 3 / 4);
             // Jobs that have not come within a second went to another worker of the same lane.
@@ -150,5 +166,10 @@ impl Buffers {
             buffer.backlog = buffer.backlog.saturating_sub(1);
             buffer.level > 0 || buffer.stalled > 0 || buffer.has_backlog()
         });
+        self.by_tenant.clear();
+        for (key, buffer) in &self.by_key {
+            *self.by_tenant.entry(key.tenant.clone()).or_default() += buffer.held();
+        }
+        self.used = self.by_tenant.values().sum();
     }
 }

@@ -50,8 +50,7 @@ impl Occupancy {
         state.used += size;
         let place = if let Some((tenant, cause)) = promoted_for {
             let key = BufferKey { lane, class, tenant, cause };
-            state.buffers.add(&key, size);
-            state.buffers.get_mut(&key).coming -= size.cast_signed();
+            state.buffers.add_promoted(&key, size);
             Place::Buffer(key)
         } else {
             *state.new_jobs.entry((lane, class)).or_default() += size;
