@@ -15,6 +15,7 @@
 //!   address.
 
 mod blame;
+mod blocked;
 mod classifier;
 mod codes;
 mod diagnosis;
@@ -27,6 +28,7 @@ mod stage;
 mod words;
 
 pub use blame::is_about_server;
+pub use blocked::Subject;
 pub use classifier::Classifier;
 pub use diagnosis::Diagnosis;
 pub use limited::Limited;

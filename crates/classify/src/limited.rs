@@ -23,14 +23,11 @@ pub enum Limited {
 }
 
 impl Classifier {
-    /// What `refusal` limits. `None` if sending less would not help.
-    ///
-    /// A permanent refusal counts only before RCPT TO. Later, a recipient or a message could cause it, and would
-    /// slow everybody's mail.
+    /// What `refusal` limits, whether it is temporary or permanent. `None` if sending less would not help.
     pub fn limited(&self, refusal: &Refusal<'_>) -> Option<Limited> {
         let knows_the_recipient = refusal.stage.is_none_or(SmtpStage::knows_the_recipient);
         let reason = self.diagnose(refusal).reason;
-        if reason == Reason::Greylisted || knows_the_recipient && !refusal.is_temporary() {
+        if reason == Reason::Greylisted {
             return None;
         }
         let implied = match reason {
@@ -90,7 +87,9 @@ mod tests {
             ("451 4.7.1 Greylisted because of an unusual rate of mail", None),
             ("452 4.2.2 Mailbox full", None),
             ("451 4.3.0 Temporary system problem", None),
-            ("550 5.7.1 Sender has exceeded the messages per hour", None),
+            ("550 5.7.1 Sender has exceeded the messages per hour", Some(Rate)),
+            ("550 IP frequency limited", Some(Rate)),
+            ("550 5.2.122 Recipient's per hour message receive limit exceeded.", Some(Mailbox)),
             ("553 5.7.2 [TSS09] All messages from 192.0.2.1 will be permanently deferred", None),
         ] {
             assert_eq!(classifier.limited(&Refusal::read(line)), expected, "{line}");

@@ -7,7 +7,7 @@ use model::Provider;
 use regex::bytes::{Regex, RegexBuilder};
 use serde::Deserialize;
 
-use crate::{Limited, Reason, Refusal, words};
+use crate::{Limited, Reason, Refusal, Subject, words};
 
 /// Why the rules cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +44,14 @@ struct RawLimit {
     says: BTreeMap<String, String>,
 }
 
+/// Phrases that say what a refusal is about, as they are written.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawAbout {
+    subject: Subject,
+    says: BTreeMap<String, String>,
+}
+
 /// Lists of words by their names. A phrase has "{name}" for one of them.
 type Words = BTreeMap<String, String>;
 
@@ -56,6 +64,8 @@ struct File {
     rule: Vec<RawRule>,
     #[serde(default)]
     limit: Vec<RawLimit>,
+    #[serde(default)]
+    about: Vec<RawAbout>,
 }
 
 /// The phrases for one reason.
@@ -80,13 +90,14 @@ pub(crate) struct Rules {
     corrections: Vec<Rule>,
     doubts: Regex,
     limits: Vec<(Regex, Option<Limited>)>,
+    subjects: Vec<(Regex, Subject)>,
 }
 
 impl FromStr for Rules {
     type Err = RulesError;
 
     fn from_str(text: &str) -> Result<Self, RulesError> {
-        let File { words, doubt, rule: written, limit } = toml::from_str(text)?;
+        let File { words, doubt, rule: written, limit, about } = toml::from_str(text)?;
         let compiled = written.into_iter().map(|rule| {
             // One automaton per rule. A combined one would need a state for every combination of
             // partial matches.
@@ -105,8 +116,12 @@ impl FromStr for Rules {
         let limits = limit
             .iter()
             .map(|limit| any_of(&limit.says, &words).map(|phrases| (phrases, limit.limits)));
+        let subjects = about
+            .iter()
+            .map(|about| any_of(&about.says, &words).map(|phrases| (phrases, about.subject)));
         Ok(Self {
             limits: limits.collect::<Result<_, _>>()?,
+            subjects: subjects.collect::<Result<_, _>>()?,
             rules,
             corrections,
             doubts: any_of(&doubt, &words)?,
@@ -161,6 +176,12 @@ impl Rules {
         let mut limits = self.limits.iter();
         let found = limits.find(|(phrases, _)| phrases.is_match(line.as_bytes()));
         found.map(|(_, limited)| *limited)
+    }
+
+    /// What a line of [`plain`] words says that its refusal is about.
+    pub(crate) fn subject(&self, line: &str) -> Option<Subject> {
+        let found = self.subjects.iter().find(|(phrases, _)| phrases.is_match(line.as_bytes()));
+        found.map(|(_, subject)| *subject)
     }
 
     /// Whether a line of [`plain`] words speaks of the sender, or of a later time.
@@ -243,6 +264,20 @@ mod tests {
                 let phrase = expression(phrase, &file.words);
                 assert!(compile(&phrase).unwrap().is_match(line.as_bytes()), "{phrase}: {line}");
                 assert_eq!(classifier.limited(&refusal), limit.limits, "{wording}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_wording_of_a_subject_names_that_subject() {
+        let rules: Rules = RULES.parse().unwrap();
+        let file = file();
+        for about in &file.about {
+            for (phrase, wording) in &about.says {
+                let line = plain(&Refusal::read(wording));
+                let phrase = expression(phrase, &file.words);
+                assert!(compile(&phrase).unwrap().is_match(line.as_bytes()), "{phrase}: {line}");
+                assert_eq!(rules.subject(&line), Some(about.subject), "{line}");
             }
         }
     }

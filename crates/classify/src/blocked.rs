@@ -1,0 +1,82 @@
+//! Says whether a refusal is a block, and of what.
+
+use serde::Deserialize;
+
+use crate::rules::plain;
+use crate::{Classifier, Reason, Refusal, SmtpStage};
+
+/// What a provider objects to, whoever the recipient is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Subject {
+    /// Our source address: a blocklist, its reputation or its reverse DNS.
+    Source,
+    /// The sending domain: its reputation, its DNS records or failed authentication.
+    SendingDomain,
+    /// The content of the message.
+    Content,
+}
+
+impl Classifier {
+    /// What `refusal` blocks. `None` if it is about the recipient, the receiving system or one message.
+    ///
+    /// A block that does not name its subject is taken to be about the narrowest one that the server has seen.
+    pub fn blocked(&self, refusal: &Refusal<'_>) -> Option<Subject> {
+        let named = match self.diagnose(refusal).reason {
+            Reason::RequirePtr => Subject::Source,
+            Reason::AuthFailure | Reason::Rejected => Subject::SendingDomain,
+            Reason::SpamDetected | Reason::VirusDetected => Subject::Content,
+            Reason::Blocked | Reason::BadReputation => {
+                self.subject(refusal).unwrap_or(Subject::Content)
+            }
+            _ => return None,
+        };
+        Some(match refusal.stage {
+            Some(stage) if !stage.knows_the_message() => Subject::Source,
+            Some(stage) if stage != SmtpStage::EndOfData && named == Subject::Content => {
+                Subject::SendingDomain
+            }
+            Some(_) | None => named,
+        })
+    }
+
+    /// The subject that the words of `refusal` name.
+    pub fn subject(&self, refusal: &Refusal<'_>) -> Option<Subject> {
+        self.rules.subject(&plain(refusal))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_is_about_what_it_names_or_else_the_least_that_the_server_has_seen() {
+        use SmtpStage::{EndOfData, Greeting, RcptTo};
+        use Subject::{Content, SendingDomain, Source};
+
+        let classifier = Classifier::builtin();
+        for (stage, line, expected) in [
+            (RcptTo, "550 5.7.606 Access denied, banned sending IP [192.0.2.1]", Some(Source)),
+            (RcptTo, "450 4.7.25 Client host rejected: cannot find your hostname", Some(Source)),
+            (RcptTo, "554 Reject due to policy restrictions (IP based)", Some(Source)),
+            (EndOfData, "550 5.7.1 Very low reputation of the sending IP address", Some(Source)),
+            (EndOfData, "550 5.7.1 Low reputation of the sending domain", Some(SendingDomain)),
+            (EndOfData, "550 5.7.26 The sender is unauthenticated", Some(SendingDomain)),
+            (RcptTo, "550 invalid DNS MX or A/AAAA resource record", Some(SendingDomain)),
+            (EndOfData, "554 5.7.1 Message rejected as spam", Some(Content)),
+            (EndOfData, "554 Mail from 192.0.2.1 contains a blacklisted URL", Some(Content)),
+            (Greeting, "554 Blocked", Some(Source)),
+            (RcptTo, "554 Blocked", Some(SendingDomain)),
+            (EndOfData, "554 Blocked", Some(Content)),
+            (Greeting, "421 Service not available, closing transmission channel", None),
+            (Greeting, "421 4.3.2 Service not available", None),
+            (RcptTo, "550 5.1.1 User unknown", None),
+            (RcptTo, "552 5.2.2 Mailbox full", None),
+            (RcptTo, "450 4.2.0 Client host 192.0.2.1 greylisted", None),
+        ] {
+            let refusal = Refusal { stage: Some(stage), ..Refusal::read(line) };
+            assert_eq!(classifier.blocked(&refusal), expected, "{stage:?} {line}");
+        }
+    }
+}
