@@ -1045,23 +1045,27 @@ type KeptContent struct {
 	Text string `json:"text,omitzero"`
 }
 
-// What is known about one source, or one sending domain, at a provider.
+// What is known about one source, or one part of a tenant's mail, at a provider.
 type LearnedLimits struct {
-	Connections int `json:"connections,omitzero"`
-	// The last cut, and the reply that caused it.
-	CutAt                 time.Time `json:"cut_at,omitzero"`
-	MessagesPerConnection int       `json:"messages_per_connection,omitzero"`
+	Campaign    string `json:"campaign,omitzero"`
+	Connections int    `json:"connections,omitzero"`
+	// The last cut or pause, and the reply that caused it.
+	CutAt time.Time `json:"cut_at,omitzero"`
+	// Whether the pause is for a block.
+	IsBlocked             bool `json:"is_blocked,omitzero"`
+	MessagesPerConnection int  `json:"messages_per_connection,omitzero"`
 	// The learned values. 0: nothing was learned.
 	MessagesPerSecond float64 `json:"messages_per_second,omitzero"`
 	// Set while nothing is sent, except single messages that test whether the provider accepts mail again.
-	PausedUntil   time.Time `json:"paused_until,omitzero"`
-	Provider      string    `json:"provider,omitzero"`
-	Reply         string    `json:"reply,omitzero"`
-	SendingDomain string    `json:"sending_domain,omitzero"`
-	SentLastDay   int       `json:"sent_last_day,omitzero"`
+	PausedUntil     time.Time `json:"paused_until,omitzero"`
+	Provider        string    `json:"provider,omitzero"`
+	RecipientDomain string    `json:"recipient_domain,omitzero"`
+	Reply           string    `json:"reply,omitzero"`
+	SendingDomain   string    `json:"sending_domain,omitzero"`
+	SentLastDay     int       `json:"sent_last_day,omitzero"`
 	// Attempts that count against caps.
 	SentLastHour int `json:"sent_last_hour,omitzero"`
-	// Either `source` is set, or `tenant` and `sending_domain`.
+	// Either `source` is set, or `tenant` and one of `sending_domain`, `campaign` and `recipient_domain`.
 	Source string `json:"source,omitzero"`
 	Tenant string `json:"tenant,omitzero"`
 }
@@ -1747,6 +1751,8 @@ type ResendMessageParams struct {
 	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
 }
+
+type ResetLimitsResponse struct{}
 
 type ResumeRequest struct {
 	// Whether the guard stops judging this mail: a campaign for 30 days, or else the mail that was accepted so far.
@@ -2872,6 +2878,11 @@ func (c *Client) RemoveLimits(ctx context.Context, provider string) (*RemoveLimi
 	return call[RemoveLimitsResponse](ctx, c, "DELETE", "/v1/limits/"+url.PathEscape(provider), struct{}{})
 }
 
+// ResetLimits forgets what was learned from a provider's refusals, and ends its pauses.
+func (c *Client) ResetLimits(ctx context.Context, provider string) (*ResetLimitsResponse, error) {
+	return call[ResetLimitsResponse](ctx, c, "POST", "/v1/limits/"+url.PathEscape(provider)+"/reset", struct{}{})
+}
+
 // SearchLog finds mail, newest first.
 func (c *Client) SearchLog(ctx context.Context, fields SearchLogParams) iter.Seq2[LogEntry, error] {
 	return pages[LogEntry](ctx, c, "/v1/log", fields, "entries")
@@ -2922,7 +2933,7 @@ func (c *Client) CancelMessages(ctx context.Context, fields CancelSelectedReques
 	return call[CancelSelectedResponse](ctx, c, "POST", "/v1/messages/cancel", fields)
 }
 
-// RetryMessages makes the selected mail due now, if it is deferred or was put off because its provider is slow.
+// RetryMessages makes the selected deferred mail due within seconds.
 func (c *Client) RetryMessages(ctx context.Context, fields RetryRequest) (*RetryResponse, error) {
 	return call[RetryResponse](ctx, c, "POST", "/v1/messages/retry", fields)
 }

@@ -894,23 +894,27 @@ export interface KeptContent {
   text: string;
 }
 
-/** What is known about one source, or one sending domain, at a provider. */
+/** What is known about one source, or one part of a tenant's mail, at a provider. */
 export interface LearnedLimits {
+  campaign: string;
   connections: number;
-  /** The last cut, and the reply that caused it. */
+  /** The last cut or pause, and the reply that caused it. */
   cut_at: string | null;
+  /** Whether the pause is for a block. */
+  is_blocked: boolean;
   messages_per_connection: number;
   /** The learned values. 0: nothing was learned. */
   messages_per_second: number;
   /** Set while nothing is sent, except single messages that test whether the provider accepts mail again. */
   paused_until: string | null;
   provider: string;
+  recipient_domain: string;
   reply: string;
   sending_domain: string;
   sent_last_day: number;
   /** Attempts that count against caps. */
   sent_last_hour: number;
-  /** Either `source` is set, or `tenant` and `sending_domain`. */
+  /** Either `source` is set, or `tenant` and one of `sending_domain`, `campaign` and `recipient_domain`. */
   source: string;
   tenant: string;
 }
@@ -1531,6 +1535,9 @@ export interface ResendMessageParams {
   idempotency_key?: string;
   /** The tenant. */
   tenant?: string;
+}
+
+export interface ResetLimitsResponse {
 }
 
 export interface ResumeRequest {
@@ -2502,6 +2509,8 @@ export declare class Calls {
   setLimits(fields?: SetLimitsRequest): Promise<LimitSettings>;
   /** Removes the settings of a provider, so that the configuration and the defaults apply again. */
   removeLimits(provider: string): Promise<RemoveLimitsResponse>;
+  /** Forgets what was learned from a provider's refusals, and ends its pauses. */
+  resetLimits(provider: string): Promise<ResetLimitsResponse>;
   /** Finds mail, newest first. */
   searchLog(fields?: SearchLogParams): AsyncGenerator<LogEntry>;
   /** Returns one page of entries, with coverage. */
@@ -2522,7 +2531,7 @@ export declare class Calls {
   useLoginLink(fields?: UseLoginLinkRequest): Promise<LoginSession>;
   /** Cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet. */
   cancelMessages(fields?: CancelSelectedRequest): Promise<CancelSelectedResponse>;
-  /** Makes the selected mail due now, if it is deferred or was put off because its provider is slow. */
+  /** Makes the selected deferred mail due within seconds. */
   retryMessages(fields?: RetryRequest): Promise<RetryResponse>;
   /** Returns a message with all its recipients, or one recipient's job, by its id. */
   getMessage(id: string, fields?: GetMessageParams): AsyncGenerator<JobStatus>;

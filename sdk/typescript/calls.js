@@ -30,6 +30,7 @@ export class Calls extends Transport {
   listLimits(fields) { return this._call("GET", `/v1/limits`, fields); }
   setLimits(fields) { return this._call("POST", `/v1/limits`, fields); }
   removeLimits(provider, fields) { return this._call("DELETE", `/v1/limits/${encodeURIComponent(provider)}`, fields); }
+  resetLimits(provider, fields) { return this._call("POST", `/v1/limits/${encodeURIComponent(provider)}/reset`, fields); }
   searchLog(fields) { return this._pages(`/v1/log`, fields, "entries"); }
   searchLogPage(fields) { return this._call("GET", `/v1/log`, fields); }
   listEvents(fields) { return this._pages(`/v1/log/events`, fields, "events"); }

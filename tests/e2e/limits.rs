@@ -1,6 +1,7 @@
 //! Rate limits, and fairness between classes, tenants and providers.
 
 mod a_backlog_leaves_as_soon_as_it_may;
+mod a_block_pauses_its_mail;
 mod a_busy_worker_keeps_sending;
 mod a_campaign_delays_no_other_tenant;
 mod a_provider_that_hangs_delays_no_other;

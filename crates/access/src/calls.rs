@@ -106,6 +106,7 @@ pub static CALLS: &[Call] = &[
     call("Limits/ListLimits",              Admin,            Never,    "GET /v1/limits",                       "list_limits"),
     call("Limits/SetLimits",               Admin,            Always,   "POST /v1/limits",                      "set_limits"),
     call("Limits/RemoveLimits",            Admin,            Always,   "DELETE /v1/limits/{provider}",         "remove_limits"),
+    call("Limits/ResetLimits",             Admin,            Always,   "POST /v1/limits/{provider}/reset",     "reset_limits"),
 
     call("Tls/ListTlsExemptions",          Admin,            Never,    "GET /v1/tls-exemptions",               "list_tls_exemptions"),
     call("Tls/SetTlsExemption",            Admin,            Always,   "PUT /v1/tls-exemptions/{domain}",      "set_tls_exemption"),

@@ -11,6 +11,21 @@ const VERSION: u32 = 1;
 /// More connections cannot be kept open from one address to one provider.
 const MAX_CONNECTIONS: u32 = 10_000;
 
+impl v1::LearnedLimits {
+    /// The mail that it is about, in words: "source eu-1", or "campaign spring of acme".
+    pub fn scope(&self) -> String {
+        let names = [
+            ("campaign", &self.campaign),
+            ("mail from", &self.sending_domain),
+            ("mail to", &self.recipient_domain),
+        ];
+        match names.into_iter().find(|(_, name)| !name.is_empty()) {
+            Some((kind, name)) => format!("{kind} {name} of {}", self.tenant),
+            None => format!("source {}", self.source),
+        }
+    }
+}
+
 /// Converts the settings of `provider` to the wire.
 pub fn limits_to_wire(provider: &Provider, settings: &LimitSettings) -> v1::LimitSettings {
     v1::LimitSettings {

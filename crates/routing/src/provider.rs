@@ -13,6 +13,19 @@ use serde::Deserialize;
 use crate::host::{is_host_name, normalise};
 
 const BUILT_IN: &str = include_str!("../providers.toml");
+/// The largest domains of mailbox providers whose MX hosts are in another domain.
+const OWN_DOMAINS: [&str; 10] = [
+    "gmail.com",
+    "googlemail.com",
+    "yahoo.com",
+    "aol.com",
+    "hotmail.com",
+    "live.com",
+    "me.com",
+    "att.net",
+    "163.com",
+    "126.com",
+];
 
 /// A provider and its mail exchangers' names.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -100,6 +113,13 @@ impl ProviderRule {
     }
 }
 
+/// Whether the operator of `mx_host` also runs `domain`. The other domains of a host belong to its customers, who can have
+/// rules of their own there. Both names must be in lower case.
+pub fn is_own_domain(domain: &str, mx_host: &str) -> bool {
+    mx_host.strip_suffix(domain).is_some_and(|label| label.ends_with('.'))
+        || OWN_DOMAINS.contains(&domain)
+}
+
 fn check(rule: &ProviderRule) -> Result<(), ProviderError> {
     let allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
     if rule.name.is_empty() || !rule.name.bytes().all(allowed) {
@@ -145,6 +165,14 @@ mod tests {
 
     fn built_in() -> Providers {
         Providers::with(vec![]).unwrap()
+    }
+
+    #[test]
+    fn a_customers_domain_is_not_the_providers_own() {
+        assert!(is_own_domain("gmail.com", "gmail-smtp-in.l.google.com"));
+        assert!(is_own_domain("gmx.net", "mx00.emig.gmx.net"));
+        assert!(!is_own_domain("shop.example", "aspmx.l.google.com"));
+        assert!(!is_own_domain("gle.com", "aspmx.l.google.com"));
     }
 
     /// The providers of `hosts`, without repetitions.

@@ -1,9 +1,10 @@
 //! Learns limits from refusals, and counts messages against caps (ADR 50).
 //!
-//! The rules are pure: `pace`, `unnamed`, `connections` and `caps` get the time as an argument, and do no I/O. `state` joins
+//! The rules are pure: `rate_rule`, `unnamed`, `block`, `connections` and `caps` get the time as an argument, and do no I/O. `state` joins
 //! what they remember about one scope. `tracker` is a worker's copy of that state, with the replies that the other
 //! workers do not know yet. `sharing` applies the rules to these, and stores the result in Redis by compare-and-swap.
 
+pub(crate) mod block;
 pub(crate) mod caps;
 mod connections;
 pub(crate) mod rate_rule;

@@ -11,6 +11,7 @@
 //!   for several tokens at once ([`Throttle::take`]; `lease.rs` has the arithmetic).
 //! - Below the ceilings, all workers learn a provider's limits together, from its refusals ([`SlotGuard::record`];
 //!   `learning/rate_rule.rs` has the rule).
+//! - What a provider blocks is paused, and tested with single messages (`learning/block.rs`).
 //! - A cap holds in any hour, or any 24 hours (`learning/caps.rs`).
 //! - The slots of a dead worker become free after their time to live. A live worker renews all of its slots with one
 //!   heartbeat ([`SlotGuard`]; `heartbeat.rs`).
@@ -48,12 +49,13 @@ mod wait;
 mod waiter;
 mod waiting;
 
+pub use learning::block::Party;
 pub use learning::caps::{Cap, Window};
 pub use learning::state::{Learned, State};
 pub use learning::tracker::{Answer, Attempt};
 pub use limits::Limits;
 pub use limits::defaults::{Defaults, Origin, ProviderLimits, Value};
-pub use limits::scope::{Address, Scope, Target};
+pub use limits::scope::{Address, Mail, Scope, Target};
 pub use link::{Locate, Mode};
 pub use settings::Settings;
 pub use slot::SlotGuard;

@@ -48,8 +48,8 @@ impl Limits {
         .with_burst(rate.map_or(1, messages_per_second))
     }
 
-    /// The limits of a sending domain: none, until the provider refuses its mail.
-    pub fn of_domain() -> Self {
+    /// The limits of a part of a tenant's mail: none, until the provider refuses it.
+    pub fn of_tenant() -> Self {
         let start = Start { rate: None, connections: 1 };
         Self { start: Some(start), ..Self::new(None, 1) }
     }

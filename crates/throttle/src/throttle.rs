@@ -264,9 +264,14 @@ impl Throttle {
         }
     }
 
-    /// The limit that delays the mail of a path or a sending domain in this worker, if any.
+    /// The limit that delays the mail of `scope` in this worker, if any.
     pub fn bottleneck(&self, scope: impl Into<Scope>) -> Option<Bottleneck> {
         self.inner.existing_gate(&scope.into())?.bottleneck()
+    }
+
+    /// Whether the provider of `scope` blocks its mail, as far as this worker knows.
+    pub fn is_blocked(&self, scope: impl Into<Scope>) -> bool {
+        self.inner.existing_gate(&scope.into()).is_some_and(|gate| gate.is_blocked())
     }
 
     /// The rate in force for `scope`, in messages per second. `None`: there is no limit.

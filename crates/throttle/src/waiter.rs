@@ -18,8 +18,13 @@ pub trait Waiter: Send + Sync {
         Flow::of_class(self.next_class().unwrap_or(Class::Bulk))
     }
 
-    /// Only transactional mail fits under a cap. If there is some, it must be next.
+    /// Only transactional mail may be sent. If there is some, it must be next.
     fn skip_bulk(&self) {}
+
+    /// Whether it has a notice for the operator. That is attempted during a block, because it may be about the block.
+    fn has_notice(&self) -> bool {
+        false
+    }
 }
 
 impl dyn Waiter {

@@ -11,7 +11,7 @@ use api::internal::{WorkerAnswer, WorkerQuestion};
 use api::v1::limits_server::Limits;
 use api::v1::{
     self, ListLimitsRequest, ListLimitsResponse, RemoveLimitsRequest, RemoveLimitsResponse,
-    SetLimitsRequest,
+    ResetLimitsRequest, ResetLimitsResponse, SetLimitsRequest,
 };
 use model::{
     ALL_PROVIDERS, DirectoryRecord, Domain, LIMITS_PREFIX, LimitSettings, Provider, Way, limits_key,
@@ -112,6 +112,23 @@ impl Limits for LimitsService {
         self.directory.force_remove(&key, record.revision).await.map_err(unavailable)?;
         tracing::info!(%provider, "limits removed");
         Ok(Response::new(RemoveLimitsResponse {}))
+    }
+
+    async fn reset_limits(
+        &self,
+        request: Request<ResetLimitsRequest>,
+    ) -> Result<Response<ResetLimitsResponse>, Status> {
+        Caller::of(&request).check_admin()?;
+        let provider = self.known_provider(&request.get_ref().provider).await?;
+        let question =
+            WorkerQuestion { reset_provider: provider.to_string(), ..WorkerQuestion::default() };
+        let answers = self.queue.ask_workers(question.encode_to_vec().into()).await;
+        if answers.map_err(unavailable)?.parts.is_empty() {
+            let problem = "no worker has answered; start one, and try again";
+            return Err(status(Code::Unavailable, "NO_WORKER", problem));
+        }
+        tracing::info!(%provider, "learned limits reset");
+        Ok(Response::new(ResetLimitsResponse {}))
     }
 }
 

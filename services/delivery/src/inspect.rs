@@ -79,6 +79,10 @@ impl Inspection {
         if let Some(request) = &question.limits {
             return vec![self.list_limits(&request.provider).await.encode_to_vec().into()];
         }
+        if !question.reset_provider.is_empty() {
+            self.sites.limiter().reset(&Provider::new(&question.reset_provider)).await;
+            return vec![WorkerAnswer::default().encode_to_vec().into()];
+        }
         if let Some(jobs) = question.runnable {
             self.runnable.set(jobs);
         }
@@ -89,8 +93,8 @@ impl Inspection {
         for site in self.sites.all() {
             survey.add_site(&site, limit(&self.sites, &site));
         }
-        for (scope, bottleneck) in self.sites.limiter().domains.bottlenecks() {
-            survey.add_limited_domain(scope, limits::describe(bottleneck));
+        for (scope, bottleneck) in self.sites.limiter().tenant_scopes.bottlenecks() {
+            survey.add_limited_mail(scope, limits::describe(bottleneck));
         }
         self.duplicates.inspect(|mail, wait| survey.add_job(mail, wait));
         for (key, counts) in self.traffic.last_minute() {

@@ -16,6 +16,7 @@ use queue::JobLease;
 
 use self::custody::Custody;
 use self::duplicates::InProgress;
+use crate::limiter::tenant_scopes::ScopeKind;
 use crate::window::Occupancy;
 
 /// A job and its lease.
@@ -33,8 +34,8 @@ pub(crate) struct ActiveJob {
     pub(crate) is_proven: bool,
     /// Whether the job was already moved to another mail exchanger because one had a problem.
     pub(crate) was_moved: bool,
-    /// Whether it has had its turn under the limit of its sending domain.
-    pub(crate) has_domain_token: bool,
+    /// The last of its tenant's scopes from which it has got a token.
+    pub(crate) passed_scope: Option<ScopeKind>,
     pub(crate) times: Times,
     /// The job's share of the window. Dropping it frees the share.
     pub(crate) occupancy: Occupancy,

@@ -42,6 +42,17 @@ pub(crate) enum Disposition {
     Leave,
 }
 
+/// How the throttle reacts to a refusal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reaction {
+    /// It sends more slowly.
+    Paced,
+    /// It counts the refusal towards a block.
+    Counted,
+    /// It has paused the job's scope for a block.
+    Paused,
+}
+
 /// How an attempt ended.
 #[derive(Debug)]
 pub(crate) enum AttemptResult {
@@ -169,21 +180,29 @@ impl Judge {
         Judgement { event, refused_at, is_paced: false }
     }
 
-    /// Changes the `judgement` of a refusal that the throttle reacts to. The job is due again in seconds, and then
-    /// waits for the learned limit. After [`PACED_RETRIES`] attempts, the retry schedule begins.
-    pub(crate) fn paced(&self, job: &Job, mut judgement: Judgement) -> Judgement {
+    /// Brings the retry forward if the throttle reacts to the refusal. The job then waits for the learned limit, or for
+    /// the end of the pause.
+    pub(crate) fn adjust(
+        &self,
+        job: &Job,
+        mut judgement: Judgement,
+        reaction: Reaction,
+    ) -> Judgement {
         let event = &mut judgement.event;
-        let is_temporary = event.reply.as_ref().is_some_and(|reply| !reply.is_permanent());
-        if let Some(next) = event.next_attempt_at.as_mut().filter(|_| is_temporary) {
+        let step = match reaction {
+            Reaction::Paced => event.attempt.saturating_sub(PACED_RETRIES),
+            Reaction::Counted => event.attempt,
+            Reaction::Paused => 0,
+        };
+        if let Some(next) = event.next_attempt_at.as_mut() {
             let now = event.occurred_at;
-            let step = event.attempt.saturating_sub(PACED_RETRIES);
             let sooner = match step {
                 0 => now.checked_add(PACED_DELAY).ok(),
                 step => self.backoff.next(step, now, job.expires_at),
             };
             *next = sooner.map_or(*next, |sooner| sooner.min(*next));
         }
-        Judgement { is_paced: true, ..judgement }
+        Judgement { is_paced: reaction == Reaction::Paced, ..judgement }
     }
 
     /// The class and permanence of a failure. `None` if the message was delivered.
@@ -373,7 +392,8 @@ pub(crate) mod tests {
             };
             let job = Job { attempt, ..job() };
             let judged = judge.judge(&job, &Provider::new("b.example"), result, None, at(0));
-            judge.paced(&job, judged).event.next_attempt_at.unwrap().as_second() - NOW
+            let adjusted = judge.adjust(&job, judged, Reaction::Paced);
+            adjusted.event.next_attempt_at.unwrap().as_second() - NOW
         });
         assert!(matches!(pauses, [5, 5, 5, 80..=120, 8000..=12_000]), "{pauses:?}");
     }

@@ -3,8 +3,8 @@
 //! `crates/throttle` keeps them, and learns below them. This module also stores a copy of what it has learned and
 //! counted in JetStream, so that losing Redis and a worker at once starts no cap anew (ADR 50).
 
-pub(crate) mod domains;
 mod listing;
+pub(crate) mod tenant_scopes;
 mod warm_ups;
 
 use std::collections::{BTreeSet, HashMap};
@@ -17,10 +17,9 @@ use model::{ALL_PROVIDERS, Clock, DirectoryRecord, LIMITS_PREFIX, LimitSettings,
 use parking_lot::Mutex;
 use records::{Derived, Directory};
 use reputation::{WarmUp, provider_group};
-use throttle::{Defaults, Limits, Origin, ProviderLimits, Scope, State, Throttle, Value};
-use tokio::sync::Notify;
+use throttle::{Defaults, Learned, Limits, Origin, ProviderLimits, Scope, State, Throttle, Value};
 
-use self::domains::LimitedDomains;
+use self::tenant_scopes::TenantScopes;
 use self::warm_ups::WarmUps;
 use crate::config::{Config, LimitTable};
 
@@ -32,9 +31,11 @@ const CONCURRENCY: usize = 16;
 const ROUNDS_PER_SWEEP: u32 = 60;
 /// Every worker has all copies in memory. Beyond this number, only paths to named providers get a new one.
 const MAX_COPIES: usize = 20_000;
+/// If a pause has been over for this long without a probe, no mail waits for it.
+const PROBE_TIME: Duration = Duration::from_secs(120);
 /// The prefixes of the keys of copies.
 const PATHS: &str = "path.";
-const DOMAINS: &str = "domain.";
+const TENANTS: &str = "tenant.";
 
 /// The limits of all providers. One per worker.
 pub(crate) struct Limiter {
@@ -47,9 +48,7 @@ pub(crate) struct Limiter {
     unsaved: Mutex<HashMap<String, State>>,
     throttle: Throttle,
     clock: Arc<dyn Clock>,
-    pub(crate) domains: LimitedDomains,
-    /// Notified when a provider refuses the mail of a sending domain, which may have a limit from then on.
-    pub(crate) domain_refused: Notify,
+    pub(crate) tenant_scopes: TenantScopes,
 }
 
 /// The limits before learning.
@@ -119,12 +118,11 @@ impl Limiter {
             warm_ups: WarmUps { records: warm_ups, configured: config.source.clone() },
             saved,
             unsaved: Mutex::default(),
-            domains: LimitedDomains::new(throttle.clone()),
-            domain_refused: Notify::new(),
+            tenant_scopes: TenantScopes::new(throttle.clone()),
             throttle,
             clock,
         };
-        limiter.follow_domains();
+        limiter.follow_tenant_scopes();
         Ok(limiter)
     }
 
@@ -149,6 +147,37 @@ impl Limiter {
         self.copies(PATHS)
     }
 
+    /// The blocks of tenants' mail that are being probed.
+    pub(crate) fn tenant_blocks(&self) -> Vec<(Scope, Learned)> {
+        let now = self.clock.now();
+        let blocks = self.copies(TENANTS).into_iter().filter_map(|state| {
+            let learned = state.learned(now);
+            let is_probed = learned.paused_until.is_some_and(|until| now < until + PROBE_TIME);
+            let is_in_force = learned.is_blocked && self.is_learning(state.scope().provider());
+            (is_in_force && is_probed).then(|| (state.scope().clone(), learned))
+        });
+        blocks.collect()
+    }
+
+    /// Forgets what was learned about `provider`, or about all.
+    pub(crate) async fn reset(&self, provider: &Provider) {
+        let mut states = self.copies("");
+        states.retain(|state| {
+            provider.as_str() == ALL_PROVIDERS || state.scope().provider() == provider
+        });
+        let reset = |state: Arc<State>| async move {
+            let limits = match state.scope() {
+                Scope::Path(path) => self.of(path),
+                Scope::Tenant { .. } => Limits::of_tenant(),
+            };
+            // The states of shared warm-ups have only counts, and other limits.
+            if state.learned(self.clock.now()) != Learned::default() {
+                self.throttle.reset(state.scope().clone(), &limits).await;
+            }
+        };
+        stream::iter(states).for_each_concurrent(CONCURRENCY, reset).await;
+    }
+
     /// Stores copies, and follows those of other workers, forever.
     pub(crate) async fn keep(self: Arc<Self>) {
         loop {
@@ -156,7 +185,7 @@ impl Limiter {
             let has_room = self.saved.forget(|state| state.has_expired(now)) < MAX_COPIES;
             for _ in 0..ROUNDS_PER_SWEEP {
                 tokio::time::sleep(SAVE_INTERVAL).await;
-                self.follow_domains();
+                self.follow_tenant_scopes();
                 let knows = |provider: &Provider| self.knows(provider);
                 self.save(|state| has_room || is_named(state.scope(), knows)).await;
             }
@@ -186,16 +215,16 @@ impl Limiter {
         stream::iter(unsaved).for_each_concurrent(CONCURRENCY, store).await;
     }
 
-    /// Takes over the limits of sending domains that other workers have learned.
-    fn follow_domains(&self) {
+    /// Takes over the limits of tenants' mail that other workers have learned.
+    fn follow_tenant_scopes(&self) {
         let now = self.clock.now();
-        for state in self.copies(DOMAINS) {
+        for state in self.copies(TENANTS) {
             let learned = state.learned(now);
             if learned.rate.is_some() || learned.paused_until.is_some() {
-                self.domains.watch(state.scope().clone());
+                self.tenant_scopes.watch(state.scope().clone());
             }
         }
-        self.domains.remove_unused();
+        self.tenant_scopes.remove_unused();
     }
 
     fn copies(&self, prefix: &str) -> Vec<Arc<State>> {
@@ -216,7 +245,7 @@ fn is_named(scope: &Scope, knows: impl Fn(&Provider) -> bool) -> bool {
 fn key(scope: &Scope) -> String {
     match scope {
         Scope::Path(_) => format!("{PATHS}{}", scope.id()),
-        Scope::Domain { .. } => format!("{DOMAINS}{}", scope.id()),
+        Scope::Tenant { .. } => format!("{TENANTS}{}", scope.id()),
     }
 }
 
@@ -232,7 +261,7 @@ mod tests {
             ("other|eu-1", true),
             ("mx.configured.test|eu-1", true),
             ("mx.made-up.test|eu-1", false),
-            ("google|acme@made-up.test", false),
+            ("google|acme@from:made-up.test", false),
         ] {
             let scope = Scope::try_from(text.to_owned()).unwrap();
             assert_eq!(is_named(&scope, knows), expected, "{text}");

@@ -31,6 +31,7 @@ pub const METRICS: &[&Metric] = &[
     &limits::LEARNED_RATE,
     &limits::LEARNED_CONNECTIONS,
     &limits::CUT_TIME,
+    &limits::BLOCKED,
     &limits::CAP_USE,
     &tls::POLICY_RESULTS,
     &tls::STS_FETCHES,

@@ -1,5 +1,6 @@
-//! Reports the problems that only a worker sees: those of its sources, its resolvers and its way to Redis (ADR 78).
+//! Reports the problems that only a worker sees: blocks, and those of its sources, its resolvers and its way to Redis (ADR 78).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +9,10 @@ use records::Problems;
 use records::problems::words::sentence;
 use records::problems::{Reporter, kinds};
 use routing::{Answer, Records};
+use throttle::{Mail, Scope};
 use tokio::time::sleep;
 
+use crate::limiter::Limiter;
 use crate::pull::intake::Intake;
 use crate::sources::pools::Pools;
 
@@ -23,7 +26,8 @@ pub(crate) async fn report(intake: Arc<Intake>, dns: Records, problems: Problems
         let reporter = problems.reporter();
         loop {
             let troubles = intake.settler.troubles.problems(intake.clock.now());
-            reporter.set(outages(&intake.sources.pools()).chain(troubles));
+            let blocks = blocks(intake.sites.limiter());
+            reporter.set(outages(&intake.sources.pools()).chain(troubles).chain(blocks));
             sleep(INTERVAL).await;
         }
     };
@@ -47,6 +51,21 @@ fn outages(pools: &Pools) -> impl Iterator<Item = Problem> {
             problem.critical().effect("The mail of its pool waits.")
         })
     })
+}
+
+/// One problem for each tenant and well-known provider. It names the widest block.
+fn blocks(limiter: &Limiter) -> Vec<Problem> {
+    let mut blocks = limiter.tenant_blocks();
+    blocks.retain(|(scope, _)| limiter.knows(scope.provider()));
+    blocks.sort_by_key(|(scope, _)| matches!(scope, Scope::Tenant { mail: Mail::From(_), .. }));
+    let problems = blocks.into_iter().filter_map(|(scope, learned)| {
+        let Scope::Tenant { provider, tenant, mail } = scope else { return None };
+        let (reply, _) = learned.cause?;
+        let summary = sentence(&format!("The provider {provider} refuses {mail}: {reply}"));
+        let problem = kinds::MAIL_BLOCKED.about(provider, summary).of(tenant);
+        Some((problem.id(), problem))
+    });
+    problems.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
 /// A failed lookup may be the fault of the recipient's domain. So the resolvers are then asked for other names.

@@ -351,7 +351,7 @@ async fn maintain_sites(intake: Arc<Intake>, tasks: Tasks) {
     while !shutdown.is_requested() {
         tokio::select! {
             () = shutdown.requested() => return,
-            () = sites.limiter().domain_refused.notified() => sites.hold_limited_domains(),
+            () = sites.limiter().tenant_scopes.limit_found.notified() => sites.hold_limited_mail(),
             _ = interval.tick() => {
                 sites.apply_limits();
                 sites.apply_orders();

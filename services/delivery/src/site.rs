@@ -280,6 +280,11 @@ impl Site {
         self.lock().sessions.are_prompt()
     }
 
+    /// Calls `read` for the job that would be taken now.
+    pub(crate) fn peek<T>(&self, read: impl FnOnce(&ActiveJob) -> T) -> Option<T> {
+        self.lock().waiting.next(|_, _| true).map(|(_, next)| read(&next.active))
+    }
+
     /// Calls `visit` for each waiting job.
     pub(crate) fn inspect(&self, visit: impl FnMut(&ActiveJob)) {
         self.lock().waiting.iter().map(|queued| &queued.active).for_each(visit);
@@ -331,6 +336,10 @@ impl Waiter for Site {
 
     fn skip_bulk(&self) {
         self.lock().waiting.skip_bulk();
+    }
+
+    fn has_notice(&self) -> bool {
+        self.lock().waiting.firsts().any(|(_, first)| first.active.job.tenant.is_operator())
     }
 }
 

@@ -70,8 +70,8 @@ impl Sites {
     pub(crate) fn push(&self, placement: Placement, active: ActiveJob) {
         let Placement { route, pool, published } = &placement;
         self.misnamed.check(active.job.destination(), route.provider());
-        if let Some(domain) = self.limited_domain(route.provider(), &active) {
-            return self.hold(domain, placement, active);
+        if let Some(limited) = self.limited_scope(route.provider(), &active) {
+            return self.hold(limited, placement, active);
         }
         let mut by_key = self.lock();
         if self.tasks.shutdown().is_requested() {
@@ -152,7 +152,7 @@ impl Sites {
         for site in self.all() {
             let pool = &site.pool;
             let is_down = site.pool.is_down();
-            let is_stopped = is_down || self.is_capped(&site) || site.is_failing();
+            let is_stopped = is_down || self.is_closed(&site) || site.is_failing();
             if pool.revision != pools.revision || is_down && pool.is_fallback() {
                 misplaced.extend(site.take_all());
             } else if is_stopped || pool.has_fallback() {

@@ -117,7 +117,7 @@ async fn a_limited_sending_domain_slows_no_other_tenant() -> anyhow::Result<()> 
     let admin = cluster.verbs_with(ADMIN_KEY)?;
     eventually("top names the domain", PATIENCE, async || {
         let top = admin.run(&["top", "--by", "tenant"]).await?.out;
-        Ok(top.contains("sending domain: acme.example").then_some(()))
+        Ok(top.contains("for a tenant: mail from acme.example").then_some(()))
     })
     .await?;
     cluster.finish().await

@@ -214,8 +214,12 @@ kinds! {
         "Repair what is named here, or put another source into the pool with `postrider pool set`.");
     SOURCE_BLOCKED = critical("source_blocked", 30,
         "A well-known provider refuses a source for its reputation, or, as a warning, other providers refuse a quarter of its mail for that.",
-        "That mail waits, and is retried until it expires.",
+        "That mail waits. Single messages test the provider, and sending resumes when it accepts one.",
         "Stop the cause, and ask for removal where the reply says. Meanwhile, send from another source or a relay: `postrider pool set`.");
+    MAIL_BLOCKED = warning("mail_blocked", 30,
+        "A well-known provider keeps refusing a tenant's campaign, its sending domain, or its mail to one domain.",
+        "That mail is paused. Single messages test the provider, and sending resumes when it accepts one.",
+        "Fix what the reply names. `postrider domain verify` tests SPF, DKIM and DMARC. If the content is refused, cancel the campaign.");
     SOURCE_LISTED = warning("source_listed", 0,
         "A list in `feedback.blocklists` has the address of a source.",
         "Receivers that use the list refuse its mail, or file it as spam.",

@@ -23,7 +23,11 @@ impl Gate {
         if let Some(group) = self.group() {
             group.check_open(waiter)?;
         }
-        let stop = |class| self.tracker().stop(class, now());
+        let is_exempt = self.is_blocked() && waiter.has_notice();
+        let stop = |class| {
+            let tracker = self.tracker();
+            if is_exempt { tracker.full_cap(class, now()) } else { tracker.stop(class, now()) }
+        };
         if stop(Class::Bulk).is_none() {
             return Ok(());
         }
@@ -31,6 +35,10 @@ impl Gate {
             waiter.skip_bulk();
         }
         stop(waiter.class()).map_or(Ok(()), |(_, wait)| Err(wait))
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.tracker().is_blocked()
     }
 
     /// Records a refusal, for [`bottleneck`](Self::bottleneck) and for learning.

@@ -6,9 +6,12 @@
 //! 4. Hold that rate for a while, and then grow slowly until step 2.
 //!
 //! That needs refusals that name a limit. `unnamed` tests the others, and can hold the rate lower.
+//! A `block` is paused and probed as in step 2, but ends at the starting rate.
 
+use model::Class;
 use serde::{Deserialize, Serialize};
 
+use super::block::Streak;
 use super::unnamed::{Counts, Unnamed};
 use super::{DAY, HOUR, Seconds};
 
@@ -47,12 +50,23 @@ pub(crate) struct Bounds {
 pub(crate) struct Replies {
     /// Replies that name no limit, whether they accept the message or not.
     pub(crate) passed: u32,
+    /// Those of `passed` that do not accept it.
+    pub(crate) rejected: u32,
+    /// Refusals for our pace.
     pub(crate) refused: u32,
+    /// The refusals for a block, after the last accepted message.
+    pub(crate) streak: Streak,
     /// Whether mail had to wait for the rate.
     pub(crate) waited: bool,
     /// The first attempts among `passed`, and the later ones.
     pub(crate) first: Counts,
     pub(crate) retries: Counts,
+}
+
+impl Replies {
+    fn accepted(&self) -> u32 {
+        self.passed - self.rejected
+    }
 }
 
 /// What the rule remembers.
@@ -74,6 +88,7 @@ pub(crate) struct Pace {
     /// Replies that passed since the last cut.
     passed: f64,
     pub(crate) unnamed: Unnamed,
+    streak: Streak,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -97,7 +112,7 @@ struct Cut {
 struct Step {
     from: Seconds,
     until: Seconds,
-    passed: f64,
+    accepted: f64,
     waited: bool,
 }
 
@@ -121,6 +136,16 @@ impl Pace {
     /// Nothing may be sent until this time, and then only probes.
     pub(crate) fn paused_until(&self) -> Option<Seconds> {
         self.pause.map(|_| self.valid_from)
+    }
+
+    /// Whether the pause is for a block.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.streak.is_block()
+    }
+
+    /// Whether mail of `class` may probe a block at any time, because none of it was refused yet.
+    pub(crate) fn exempts(&self, class: Class) -> bool {
+        self.is_blocked() && class == Class::Transactional && !self.streak.has_transactional
     }
 
     /// Attempts that began before this time must not be reported.
@@ -148,19 +173,30 @@ impl Pace {
 
     /// Learns from `replies`.
     pub(crate) fn observe(&mut self, replies: Replies, bounds: Bounds, now: Seconds) {
+        if replies.accepted() > 0 {
+            let was_blocked = std::mem::take(&mut self.streak).is_block();
+            if was_blocked {
+                return self.end_block(bounds, now);
+            }
+        }
+        self.streak += replies.streak;
+        let is_refused = replies.refused > 0 || self.is_blocked() && replies.streak.refusals > 0;
         match self.pause {
-            Some(pause) if replies.refused > 0 => {
+            Some(pause) if is_refused => {
                 let length = (pause.length * PAUSE_GROWTH).min(MAX_PAUSE);
                 self.pause_for(length, pause, now);
             }
-            Some(pause) if replies.passed > 0 => self.resume(pause, bounds, now),
+            // A server that blocks us can still say that a recipient is unknown.
+            Some(pause) if replies.passed > 0 && !self.is_blocked() => {
+                self.resume(pause, bounds, now);
+            }
             Some(_) => {}
             None => {
                 self.count(replies, now);
                 if let Some(rate) = self.rate(bounds) {
                     self.unnamed.observe(&replies, rate, now);
                 }
-                if self.is_alarmed() {
+                if self.is_alarmed() || self.is_blocked() {
                     let first = Pause { since: now, length: 0.0, total: 0.0 };
                     self.pause_for(FIRST_PAUSE, first, now);
                 } else if self.unnamed.holds_rate() {
@@ -181,7 +217,7 @@ impl Pace {
         self.recent = self.recent * (self.seen_at - now).min(0.0).exp() + passed + refused;
         self.seen_at = now;
         self.passed += passed;
-        self.step.passed += passed;
+        self.step.accepted += f64::from(replies.accepted());
         self.step.waited |= replies.waited;
     }
 
@@ -209,6 +245,19 @@ impl Pace {
             // Nothing was measured, because there was no limit. Search for it from below.
             None => self.rate = Some(FIRST_RATE),
         }
+        self.end_pause(hold, now);
+    }
+
+    /// Returns to the starting rate, or to a lower one that was learned.
+    fn end_block(&mut self, bounds: Bounds, now: Seconds) {
+        let start = bounds.start.unwrap_or(MAX_RATE);
+        self.rate = self.cut.and(self.rate).map(|learned| learned.min(start));
+        self.valid_from = self.valid_from.min(now);
+        self.end_pause(0.0, now);
+    }
+
+    /// The rate then holds for `hold`.
+    fn end_pause(&mut self, hold: Seconds, now: Seconds) {
         self.pause = None;
         self.refusals = [0.0; 2];
         self.passed = 0.0;
@@ -239,10 +288,10 @@ impl Pace {
 
     /// Raises the rate if it has held mail back, and the provider has accepted that mail.
     fn grow(&mut self, bounds: Bounds, now: Seconds) {
-        let Some(rate) = self.rate(bounds).filter(|_| self.step.passed > 0.0) else {
+        let Some(rate) = self.rate(bounds).filter(|_| self.step.accepted > 0.0) else {
             return;
         };
-        let is_used = self.step.passed >= 0.5 * rate * (now - self.step.from);
+        let is_used = self.step.accepted >= 0.5 * rate * (now - self.step.from);
         let is_earned = self.step.waited && is_used && rate < bounds.ceiling;
         let (growth, length) = match &mut self.cut {
             None => (FAST_GROWTH, 1.0),

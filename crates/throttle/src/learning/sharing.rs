@@ -69,6 +69,13 @@ impl Throttle {
         let gate = self.inner.gate(scope, limits);
         self.inner.record(&gate, answer, began).await;
     }
+
+    /// Forgets what was learned about `scope`, for all workers. The counts of caps stay.
+    pub async fn reset(&self, scope: Scope, limits: &Limits) {
+        let gate = self.inner.gate(scope, limits);
+        gate.tracker().news.is_reset = true;
+        self.inner.share_state(&gate, None).await;
+    }
 }
 
 impl Inner {

@@ -44,7 +44,9 @@ pub struct Learned {
     pub messages_per_connection: Option<u32>,
     /// Nothing is sent until this time, and then only probes until the provider accepts one.
     pub paused_until: Option<Timestamp>,
-    /// The reply that caused the last cut, and its time.
+    /// Whether the pause is for a block, and not for our pace.
+    pub is_blocked: bool,
+    /// The reply that caused the last cut or pause, and its time.
     pub cause: Option<(String, Timestamp)>,
 }
 
@@ -61,6 +63,8 @@ pub(crate) struct News {
     pub(crate) carried_when_refused: Option<u32>,
     /// The latest refusal.
     pub(crate) reply: String,
+    /// Whether the operator wants everything learned anew.
+    pub(crate) is_reset: bool,
 }
 
 impl State {
@@ -108,6 +112,7 @@ impl State {
             connections: state.connections.learned,
             messages_per_connection: state.messages.map(|(count, _)| count),
             paused_until: state.pace.paused_until().map(timestamp),
+            is_blocked: state.pace.is_blocked(),
             cause: state.cause.map(|(reply, at)| (reply, timestamp(at))),
         }
     }
@@ -138,6 +143,12 @@ impl State {
 
     /// Applies the rules to `news`.
     pub(crate) fn observe(&mut self, news: &News, given: &Limits, now: Seconds) {
+        if news.is_reset {
+            let Self { version, changed_at, .. } = *self;
+            let sent = std::mem::take(&mut self.sent);
+            *self = Self { version, changed_at, sent, ..Self::new(self.scope.clone()) };
+            return;
+        }
         let Some(start) = given.start else { return };
         let before = self.pace.valid_from();
         let found_at = self.pace.unnamed.found_at();
@@ -228,7 +239,7 @@ mod tests {
             provider: Provider::new("google"),
             source: "eu-1".parse().unwrap(),
         }));
-        let learning = Limits::of_domain();
+        let learning = Limits::of_tenant();
         let now = 1e9;
         for (carried, expected) in [(1, None), (20, Some(20)), (1, Some(20)), (1, Some(1))] {
             let news = News { carried_when_refused: Some(carried), ..News::default() };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::{Class, Reply, Tenant, Timestamp, without_addresses};
 
+use super::block::{Party, Streak};
 use super::state::{News, State};
 use super::unnamed::Counts;
 use super::{Seconds, seconds, timestamp};
@@ -17,10 +18,12 @@ const ALLOWANCE_PART: u32 = 8;
 /// What a provider has answered, as far as limits are concerned.
 #[derive(Debug, Clone, Copy)]
 pub enum Answer<'a> {
-    /// A reply that is not about our pace, whether it accepts the message or not.
-    Passed,
-    /// A reply that names no limit. If it is a temporary refusal that could hide one, that is given.
+    /// It has accepted the message.
+    Accepted(Attempt<'a>),
+    /// A refusal that names no limit. If it is a temporary one that could hide a limit, it is given.
     Unnamed(Attempt<'a>, Option<&'a Reply>),
+    /// A refusal of mail of this class that is about the whole scope. Record it before its [`Self::Unnamed`].
+    Blocked(&'a Reply, Class, Party),
     /// A refusal, because mail comes too fast.
     TooFast(&'a Reply),
     /// A refusal, because the connection has carried this many messages.
@@ -103,18 +106,25 @@ impl Tracker {
 
     /// The pause or cap that stops mail of `class` at `now`.
     pub(crate) fn stop(&self, class: Class, now: Seconds) -> Option<(Bottleneck, Wait)> {
-        let wait = |reason, until: Seconds| Wait {
-            reason,
-            retry_after: Duration::try_from_secs_f64(until - now).unwrap_or_default(),
-        };
-        if let Some(until) = self.paused_until().filter(|until| *until > now) {
-            return Some((Bottleneck::Pause(timestamp(until)), wait(Reason::Paused, until)));
+        match self.paused_until() {
+            Some(until) if until > now && !self.state.pace.exempts(class) => {
+                Some((Bottleneck::Pause(timestamp(until)), wait(Reason::Paused, until - now)))
+            }
+            Some(_) | None => self.full_cap(class, now),
         }
+    }
+
+    /// The cap that stops mail of `class` at `now`.
+    pub(crate) fn full_cap(&self, class: Class, now: Seconds) -> Option<(Bottleneck, Wait)> {
         if self.has_allowance(class) {
             return None;
         }
         let (cap, until) = self.state.sent.full(self.given.caps, class, now)?;
-        Some((Bottleneck::Cap(cap, timestamp(until)), wait(Reason::Capped, until)))
+        Some((Bottleneck::Cap(cap, timestamp(until)), wait(Reason::Capped, until - now)))
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.given.is_learning() && self.state.pace.is_blocked()
     }
 
     pub(crate) fn paused_until(&self) -> Option<Seconds> {
@@ -139,26 +149,28 @@ impl Tracker {
 
     /// Notes the answer to an attempt that began at `began`. Returns whether the other workers must know at once.
     pub(crate) fn record(&mut self, answer: Answer<'_>, began: Timestamp) -> bool {
-        if self.given.start.is_none() || seconds(began) < self.state.pace.valid_from() {
+        let pace = &self.state.pace;
+        let is_current = match answer {
+            _ if seconds(began) >= pace.valid_from() => true,
+            Answer::Accepted(_) => pace.is_blocked(),
+            Answer::Blocked(_, class, _) => pace.exempts(class),
+            Answer::Unnamed(..) | Answer::TooFast(_) | Answer::TooManyMessages(..) => false,
+        };
+        if !(self.given.is_learning() && is_current) {
             return false;
         }
         match answer {
-            Answer::Passed => {
-                self.news.replies.passed += 1;
-                return self.paused_until().is_some();
+            Answer::Accepted(attempt) => {
+                self.news.replies.streak = Streak::default();
+                return self.record_passed(attempt, None);
             }
             Answer::Unnamed(attempt, refusal) => {
-                let replies = &mut self.news.replies;
-                let (counts, tenant) = match attempt {
-                    Attempt::First(tenant) => (&mut replies.first, Some(tenant)),
-                    Attempt::Retry(tenant) => (&mut replies.retries, Some(tenant)),
-                    Attempt::Connection => (&mut replies.first, None),
-                };
-                *counts += Counts::of(tenant, refusal.map_or(0, |_| 1));
-                if let Some(reply) = refusal {
-                    self.record_reply(reply);
-                }
-                return self.record(Answer::Passed, began);
+                self.news.replies.rejected += 1;
+                return self.record_passed(attempt, refusal);
+            }
+            Answer::Blocked(reply, class, party) => {
+                self.news.replies.streak += Streak::of(class, party);
+                self.record_reply(reply);
             }
             Answer::TooFast(reply) => {
                 self.news.replies.refused += 1;
@@ -170,6 +182,22 @@ impl Tracker {
             }
         }
         true
+    }
+
+    /// Notes a reply that names no limit, with the `refusal` if it could hide one.
+    fn record_passed(&mut self, attempt: Attempt<'_>, refusal: Option<&Reply>) -> bool {
+        let replies = &mut self.news.replies;
+        let (counts, tenant) = match attempt {
+            Attempt::First(tenant) => (&mut replies.first, Some(tenant)),
+            Attempt::Retry(tenant) => (&mut replies.retries, Some(tenant)),
+            Attempt::Connection => (&mut replies.first, None),
+        };
+        *counts += Counts::of(tenant, refusal.map_or(0, |_| 1));
+        replies.passed += 1;
+        if let Some(reply) = refusal {
+            self.record_reply(reply);
+        }
+        self.paused_until().is_some()
     }
 
     pub(crate) fn record_reply(&mut self, reply: &Reply) {
@@ -233,6 +261,10 @@ impl Tracker {
             self.news.replies = super::rate_rule::Replies::default();
         }
     }
+}
+
+fn wait(reason: Reason, time: Seconds) -> Wait {
+    Wait { reason, retry_after: Duration::try_from_secs_f64(time).unwrap_or_default() }
 }
 
 #[cfg(test)]

@@ -7,12 +7,12 @@
 //! 5. The limit grows until step 2, and ends unless a trial confirms it.
 //! 6. A trial or limit that rests on the refusals of one tenant ends when another tenant's mail passes.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::AddAssign;
 
 use model::Tenant;
 use serde::{Deserialize, Serialize};
 
+use super::block::bit;
 use super::rate_rule::Replies;
 use super::{HOUR, Seconds};
 
@@ -101,11 +101,6 @@ struct Noise {
 impl Counts {
     /// One attempt of `tenant`, or of all, with 0 or 1 refusals.
     pub(crate) fn of(tenant: Option<&Tenant>, refused: u32) -> Self {
-        let bit = |tenant: &Tenant| {
-            let mut hasher = DefaultHasher::new();
-            tenant.hash(&mut hasher);
-            1 << (hasher.finish() % u64::from(u64::BITS))
-        };
         let tried_by = tenant.map_or(u64::MAX, bit);
         Self { tried: 1, refused, tried_by, refused_of: tried_by * u64::from(refused) }
     }

@@ -12,15 +12,36 @@ use serde::{Deserialize, Serialize};
 pub enum Scope {
     /// All mail from one source to a provider.
     Path(Path),
-    /// The mail of one sending domain to a provider, from all sources.
-    Domain {
+    /// Some mail of one tenant to a provider, from all sources.
+    Tenant {
         /// The provider that limits it.
         provider: Provider,
-        /// The tenant. Another tenant that uses the same name cannot slow this one's mail.
+        /// The tenant. Another tenant that uses the same names cannot slow this one's mail.
         tenant: Tenant,
-        /// The domain of the envelope sender.
-        domain: Domain,
+        /// Which mail.
+        mail: Mail,
     },
+}
+
+/// A part of a tenant's mail.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Mail {
+    /// The campaign with this name.
+    Campaign(String),
+    /// The mail with this domain in its envelope sender.
+    From(Domain),
+    /// The mail to this domain.
+    To(Domain),
+}
+
+impl fmt::Display for Mail {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Campaign(name) => write!(f, "the campaign {name}"),
+            Self::From(domain) => write!(f, "mail from {domain}"),
+            Self::To(domain) => write!(f, "mail to {domain}"),
+        }
+    }
 }
 
 /// Tells the exchangers of a provider apart. It is only compared, and is part of a key in Redis.
@@ -45,7 +66,7 @@ impl Scope {
     /// The provider.
     pub fn provider(&self) -> &Provider {
         match self {
-            Self::Path(Path { provider, .. }) | Self::Domain { provider, .. } => provider,
+            Self::Path(Path { provider, .. }) | Self::Tenant { provider, .. } => provider,
         }
     }
 
@@ -57,14 +78,16 @@ impl Scope {
     fn parse(text: &str) -> Option<Self> {
         let (provider, rest) = text.split_once('|')?;
         let provider = Provider::new(provider);
-        Some(match rest.split_once('@') {
-            Some((tenant, domain)) => Self::Domain {
-                provider,
-                tenant: tenant.parse().ok()?,
-                domain: domain.parse().ok()?,
-            },
-            None => Self::Path(Path { provider, source: rest.parse().ok()? }),
-        })
+        let Some((tenant, mail)) = rest.split_once('@') else {
+            return Some(Self::Path(Path { provider, source: rest.parse().ok()? }));
+        };
+        let mail = match mail.split_once(':')? {
+            ("campaign", name) => Mail::Campaign(name.to_owned()),
+            ("from", domain) => Mail::From(domain.parse().ok()?),
+            ("to", domain) => Mail::To(domain.parse().ok()?),
+            _ => return None,
+        };
+        Some(Self::Tenant { provider, tenant: tenant.parse().ok()?, mail })
     }
 }
 
@@ -78,7 +101,11 @@ impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Path(path) => path.fmt(f),
-            Self::Domain { provider, tenant, domain } => write!(f, "{provider}|{tenant}@{domain}"),
+            Self::Tenant { provider, tenant, mail } => match mail {
+                Mail::Campaign(name) => write!(f, "{provider}|{tenant}@campaign:{name}"),
+                Mail::From(domain) => write!(f, "{provider}|{tenant}@from:{domain}"),
+                Mail::To(domain) => write!(f, "{provider}|{tenant}@to:{domain}"),
+            },
         }
     }
 }
@@ -93,6 +120,6 @@ impl TryFrom<String> for Scope {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        Self::parse(&text).ok_or("not a path or a sending domain")
+        Self::parse(&text).ok_or("not a scope")
     }
 }

@@ -117,6 +117,10 @@ class Calls(Transport):
         """Removes the settings of a provider, so that the configuration and the defaults apply again."""
         return self._call("DELETE", f"/v1/limits/{segment(provider)}", {})
 
+    def reset_limits(self, provider: str) -> types.ResetLimitsResponse:
+        """Forgets what was learned from a provider's refusals, and ends its pauses."""
+        return self._call("POST", f"/v1/limits/{segment(provider)}/reset", {})
+
     def search_log(self, **fields: Unpack[types.SearchLogParams]) -> Iterator[types.LogEntry]:
         """Finds mail, newest first."""
         return self._pages("/v1/log", fields, "entries")
@@ -158,7 +162,7 @@ class Calls(Transport):
         return self._call("POST", "/v1/messages/cancel", fields)
 
     def retry_messages(self, **fields: Unpack[types.RetryRequest]) -> types.RetryResponse:
-        """Makes the selected mail due now, if it is deferred or was put off because its provider is slow."""
+        """Makes the selected deferred mail due within seconds."""
         return self._call("POST", "/v1/messages/retry", fields)
 
     def get_message(self, id: str, **fields: Unpack[types.GetMessageParams]) -> Iterator[types.JobStatus]:

@@ -642,14 +642,17 @@ KeptContent = TypedDict("KeptContent", {
     "text": "str",
 })
 
-# What is known about one source, or one sending domain, at a provider.
+# What is known about one source, or one part of a tenant's mail, at a provider.
 LearnedLimits = TypedDict("LearnedLimits", {
+    "campaign": "str",
     "connections": "int",
     "cut_at": "str | None",
+    "is_blocked": "bool",
     "messages_per_connection": "int",
     "messages_per_second": "float",
     "paused_until": "str | None",
     "provider": "str",
+    "recipient_domain": "str",
     "reply": "str",
     "sending_domain": "str",
     "sent_last_day": "int",
@@ -1123,6 +1126,9 @@ ResendMessageParams = TypedDict("ResendMessageParams", {
     "idempotency_key": "str",
     "tenant": "str",
 }, total=False)
+
+ResetLimitsResponse = TypedDict("ResetLimitsResponse", {
+})
 
 ResumeRequest = TypedDict("ResumeRequest", {
     "for_good": "bool",

@@ -72,14 +72,10 @@ fn value(limit: &LimitValue) -> Html {
 }
 
 fn learned(visit: &Visit, learned: &LearnedLimits) -> Vec<Html> {
-    let whose = match learned.source.as_str() {
-        "" => format!("{} of {}", learned.sending_domain, learned.tenant),
-        source => format!("source {source}"),
-    };
     let rate = match (learned.paused_until, learned.messages_per_second) {
         (Some(_), _) => stack(
-            badge(Tone::Bad, "Paused"),
-            html!("ends {}", ago(learned.paused_until, visit.now)),
+            badge(Tone::Bad, if learned.is_blocked { "Blocked" } else { "Paused" }),
+            html!("next probe {}", ago(learned.paused_until, visit.now)),
         ),
         (None, 0.0) => muted("–"),
         (None, rate) => format!("{rate:.1}/s").into(),
@@ -92,5 +88,5 @@ fn learned(visit: &Visit, learned: &LearnedLimits) -> Vec<Html> {
         Some(_) => stack(code(&learned.reply), ago(learned.cut_at, visit.now)),
         None => muted("None"),
     };
-    parts![stack(&learned.provider, whose), rate, connections, cut]
+    parts![stack(&learned.provider, learned.scope()), rate, connections, cut]
 }

@@ -131,7 +131,7 @@ fn limit(row: &TopRow) -> Html {
         Limit::LearnedConnections => (Tone::Warning, "The learned connections"),
         Limit::Cap => (Tone::Warning, "Our cap"),
         Limit::WarmUp => (Tone::Warning, "Warm-up"),
-        Limit::SendingDomain => (Tone::Warning, "A sending domain's limit"),
+        Limit::SendingDomain => (Tone::Warning, "The provider's limit for a tenant"),
         Limit::Suspended => (Tone::Neutral, "Our suspension of some mail"),
         Limit::Paused => (Tone::Bad, "Paused after refusals"),
         Limit::Provider => (Tone::Bad, "Deferred by the provider"),

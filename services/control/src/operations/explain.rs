@@ -13,7 +13,7 @@ use model::{
     Timestamp, is_connect_timeout, shell_flag,
 };
 
-use super::snapshots::{has_failed_last, limited_domain, refusal};
+use super::snapshots::{has_failed_last, limited_mail, refusal};
 
 /// A job that is due this much later than its planned attempt has been postponed.
 const POSTPONED_AFTER: Duration = Duration::from_secs(10);
@@ -259,10 +259,10 @@ impl Case<'_> {
                 format!("If the provider allows more: postrider limit set {name} --{flag} ...")
             }
         };
-        if let Some(domain) = limited_domain(provider, Some(self.last.tenant.as_str())) {
+        if let Some(mail) = limited_mail(provider, Some(self.last.tenant.as_str())) {
             return (
-                format!("Its turn: {name} limits the mail of the sending domain {domain}."),
-                "Send less from this domain, and only to people who want it. The limit then rises by itself.".to_owned(),
+                format!("Its turn: {name} limits {mail}."),
+                "Send only to people who want it, and see `postrider problems`. The limit rises by itself.".to_owned(),
             );
         }
         match limit {
@@ -283,7 +283,7 @@ impl Case<'_> {
                 "None is needed: Postrider tries one more connection now and then.".to_owned(),
             ),
             Limit::Paused => (
-                format!("The end of a pause, because {name} has refused mail for our pace; {detail}."),
+                format!("The end of a pause, because {name} has refused mail from this source; {detail}."),
                 "Sending resumes when a probe is accepted. `postrider limit list` shows the reply.".to_owned(),
             ),
             Limit::WarmUp => (

@@ -162,8 +162,7 @@ impl Jobs {
             traffic: false,
             domains: statuses.iter().filter_map(domain).collect(),
             job_ids: statuses.iter().map(|status| status.job_id.clone()).collect(),
-            runnable: None,
-            limits: None,
+            ..WorkerQuestion::default()
         };
         ask(&self.queue, &question).await
     }

@@ -238,7 +238,7 @@ impl Collector {
             domains: most_waited_for(&count.waiting),
             job_ids: Vec::new(),
             runnable: Some(count.runnable),
-            limits: None,
+            ..WorkerQuestion::default()
         };
         let reports = ask(&self.queue, &question).await?;
         if self.scope == Scope::Unpulled {
@@ -349,7 +349,7 @@ fn merge(providers: &mut HashMap<String, ProviderTraffic>, report: ProviderTraff
         known.warm_up_per_day = report.warm_up_per_day;
         known.warm_up_bulk_per_day = report.warm_up_bulk_per_day;
     }
-    known.limited_domains.extend(report.limited_domains);
+    known.limited_mail.extend(report.limited_mail);
     known.waiting += report.waiting;
     known.connections += report.connections;
     if order(report.delivered_at) > order(known.delivered_at) {
@@ -366,14 +366,14 @@ fn order(time: Option<prost_types::Timestamp>) -> Option<(i64, i32)> {
     time.map(|time| (time.seconds, time.nanos))
 }
 
-/// A sending domain that the provider limits, with its limit. With a `tenant`, only one of that tenant.
-pub(super) fn limited_domain<'a>(
+/// Some mail that the provider limits, with its limit. With a `tenant`, only of that tenant.
+pub(super) fn limited_mail<'a>(
     provider: &'a ProviderTraffic,
     tenant: Option<&str>,
 ) -> Option<&'a str> {
-    let mut domains = provider.limited_domains.iter();
-    let found = domains.find(|domain| tenant.is_none_or(|tenant| tenant == domain.tenant));
-    found.map(|domain| domain.detail.as_str())
+    let mut limited = provider.limited_mail.iter();
+    let found = limited.find(|mail| tenant.is_none_or(|tenant| tenant == mail.tenant));
+    found.map(|mail| mail.detail.as_str())
 }
 
 /// Whether the last attempt for the provider failed.

@@ -10,7 +10,7 @@ use api::internal::{ProviderTraffic, Traffic};
 use api::v1::{Grouping, Limit, TopOrder, TopResponse, TopRow};
 use model::{Order, Tenant, Timestamp};
 
-use super::snapshots::{Snapshot, has_failed_last, limited_domain, refusal};
+use super::snapshots::{Snapshot, has_failed_last, limited_mail, refusal};
 use super::waiting::{State, Suspensions, Waiting};
 
 /// The parameters of a `Top` request.
@@ -166,7 +166,7 @@ impl TopQuery {
         };
         let tenant = self.tenant.as_ref().map(Tenant::as_str);
         let tenant = tenant.or((self.by == Grouping::Tenant).then_some(name));
-        let domain = domain_limit(limit, provider, tenant).filter(|_| sum.waiting > 0);
+        let domain = tenant_limit(limit, provider, tenant).filter(|_| sum.waiting > 0);
         let (limit, detail) = domain.unwrap_or((limit, detail));
         let is_own = self.tenant.is_some();
         let is_refused = matches!(limit, Limit::CircuitBreaker | Limit::Provider);
@@ -278,17 +278,17 @@ fn limit(
     }
 }
 
-/// The limit of a sending domain, if it explains the wait better than the provider's `limit`. With a `tenant`, only
-/// its own domains count.
-fn domain_limit(
+/// The limit of a tenant's mail, if it explains the wait better than the provider's `limit`. With a `tenant`, only
+/// its own mail counts.
+fn tenant_limit(
     limit: Limit,
     provider: Option<&ProviderTraffic>,
     tenant: Option<&str>,
 ) -> Option<(Limit, String)> {
     let is_vague =
         matches!(limit, Limit::Unspecified | Limit::Time | Limit::Deferred | Limit::Provider);
-    let domain = limited_domain(provider.filter(|_| is_vague)?, tenant)?;
-    Some((Limit::SendingDomain, domain.to_owned()))
+    let mail = limited_mail(provider.filter(|_| is_vague)?, tenant)?;
+    Some((Limit::SendingDomain, mail.to_owned()))
 }
 
 /// The reason for a suspension. Names its campaign or class, because a row can include other mail.

@@ -8,7 +8,7 @@ use telemetry::{Metric, Metrics};
 use throttle::{Bottleneck, Window};
 
 use crate::limiter::Limiter;
-use crate::metrics::limits::{CAP_USE, CUT_TIME, LEARNED_CONNECTIONS, LEARNED_RATE};
+use crate::metrics::limits::{BLOCKED, CAP_USE, CUT_TIME, LEARNED_CONNECTIONS, LEARNED_RATE};
 
 /// The kind of a limit, and its value in words.
 pub(super) fn describe(bottleneck: Bottleneck) -> (Limit, String) {
@@ -37,7 +37,8 @@ pub(super) fn describe(bottleneck: Bottleneck) -> (Limit, String) {
 /// Registers the gauges of what was learned. They keep no part of the worker alive.
 pub(crate) fn observe(metrics: &Metrics, limiter: &Arc<Limiter>) {
     type Read = fn(&LearnedLimits) -> f64;
-    let gauges: [(&'static Metric, Read); 4] = [
+    let gauges: [(&'static Metric, Read); 5] = [
+        (&BLOCKED, |row| f64::from(row.is_blocked)),
         (&LEARNED_RATE, |row| row.messages_per_second),
         (&LEARNED_CONNECTIONS, |row| f64::from(row.connections)),
         (&CUT_TIME, |row| row.cut_at.map_or(0.0, |at| at.seconds as f64)),

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use api::internal::{HeldJob, HeldMail, LimitedDomain, ProviderTraffic, Traffic, WorkerAnswer};
+use api::internal::{HeldJob, HeldMail, LimitedMail, ProviderTraffic, Traffic, WorkerAnswer};
 use api::v1::Limit;
 use bytes::Bytes;
 use model::{Class, Domain, Provider, Tenant, Timestamp};
@@ -45,7 +45,7 @@ struct ProviderRow {
     /// What warm-ups let that site send in a day: transactional mail, and bulk mail.
     warm_up_per_day: [u64; 2],
     last: LastAttempts,
-    limited_domains: Vec<LimitedDomain>,
+    limited_mail: Vec<LimitedMail>,
 }
 
 impl Survey {
@@ -74,13 +74,16 @@ impl Survey {
         }
     }
 
-    /// Adds a sending domain whose mail waits for its own limit.
-    pub(super) fn add_limited_domain(&mut self, scope: Scope, (_, value): (Limit, String)) {
-        if let Scope::Domain { provider, tenant, domain } = scope {
+    /// Adds a part of a tenant's mail that waits for its own limit.
+    pub(super) fn add_limited_mail(&mut self, scope: Scope, (limit, value): (Limit, String)) {
+        if let Scope::Tenant { provider, tenant, mail } = scope {
             let tenant = tenant.to_string();
-            let detail = format!("{domain}, {value}");
+            let detail = match limit {
+                Limit::Paused => format!("{mail}, paused after refusals, {value}"),
+                _ => format!("{mail}, {value}"),
+            };
             let row = self.providers.entry(provider).or_default();
-            row.limited_domains.push(LimitedDomain { tenant, detail });
+            row.limited_mail.push(LimitedMail { tenant, detail });
         }
     }
 
@@ -208,7 +211,7 @@ fn provider_row((provider, row): (&Provider, &ProviderRow), tally: &Tally) -> Pr
         failure: failure.map_or_else(String::new, |failure| failure.text.clone()),
         warm_up_per_day: row.warm_up_per_day[0],
         warm_up_bulk_per_day: row.warm_up_per_day[1],
-        limited_domains: row.limited_domains.clone(),
+        limited_mail: row.limited_mail.clone(),
         is_unreachable: failure.is_some_and(|failure| failure.is_unreachable),
     }
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use api::v1::{self, LearnedLimits, LimitOrigin, LimitValue, ListLimitsResponse};
 use model::{ALL_PROVIDERS, Provider, Timestamp};
-use throttle::{Learned, Origin, ProviderLimits, Scope, State, Value, Window};
+use throttle::{Learned, Mail, Origin, ProviderLimits, Scope, State, Value, Window};
 
 use super::Limiter;
 
@@ -51,6 +51,7 @@ impl Limiter {
             connections: learned.connections.unwrap_or_default().min(limits.connections.0),
             messages_per_connection: learned.messages_per_connection.unwrap_or_default(),
             paused_until: learned.paused_until.map(api::timestamp_to_wire),
+            is_blocked: learned.is_blocked,
             cut_at: cut_at.map(api::timestamp_to_wire),
             reply: reply.unwrap_or_default(),
             sent_last_hour: state.sent_in(Window::Hour, now),
@@ -59,9 +60,13 @@ impl Limiter {
         };
         match state.scope() {
             Scope::Path(path) => row.source = path.source.to_string(),
-            Scope::Domain { tenant, domain, .. } => {
+            Scope::Tenant { tenant, mail, .. } => {
                 row.tenant = tenant.to_string();
-                row.sending_domain = domain.to_string();
+                match mail {
+                    Mail::Campaign(name) => row.campaign.clone_from(name),
+                    Mail::From(domain) => row.sending_domain = domain.to_string(),
+                    Mail::To(domain) => row.recipient_domain = domain.to_string(),
+                }
             }
         }
         Some(row)

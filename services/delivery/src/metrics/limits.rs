@@ -30,6 +30,15 @@ pub const CUT_TIME: Metric = Metric {
     about: "When a refusal last cut a limit, in seconds since 1970. All workers report the same value.",
     question: "Which provider has slowed us recently?",
 };
+/// Whether a provider blocks a source.
+pub const BLOCKED: Metric = Metric {
+    name: "postrider.throttle.blocked",
+    kind: Kind::Gauge,
+    unit: Unit::Things("block"),
+    labels: &["provider", "source"],
+    about: "1 while the mail of a source is paused because the provider blocks it. All workers report the same value.",
+    question: "Which provider blocks which source?",
+};
 /// How much of a daily cap is used.
 pub const CAP_USE: Metric = Metric {
     name: "postrider.throttle.cap.used",

@@ -266,7 +266,7 @@ impl Intake {
             initial_custody,
             stored_at,
             was_moved: false,
-            has_domain_token: false,
+            passed_scope: None,
             times: Times::new(stored_at, self.clock.now()),
             occupancy,
         })

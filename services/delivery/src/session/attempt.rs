@@ -16,7 +16,7 @@ use super::{learning, reroute};
 use crate::connect::Connection;
 use crate::connect::handshake::error_chain;
 use crate::judge::relay::Doubt;
-use crate::judge::{AttemptResult, Disposition, Judgement, stage};
+use crate::judge::{AttemptResult, Disposition, Judgement, Reaction, stage};
 use crate::site::Site;
 
 /// How long a transaction may go on at shutdown, as long as its final dot is not sent.
@@ -75,13 +75,14 @@ async fn send(
     let result = sender.standings.watch(&permit.target, &permit.slot, transacting).await;
     update_host(sender, permit, connection, &result);
     connection.has_answered_ahead |= was_ahead && result.is_ok();
-    let is_paced = match &result {
+    let reaction = match &result {
         Ok(outcome) => {
             learning::record_outcome(sender, site, permit, connection, &outgoing.active, outcome)
                 .await
         }
-        Err(_) => false,
+        Err(_) => None,
     };
+    let is_paced = reaction == Some(Reaction::Paced);
     if !is_paced && needs_new_connection(connection, &result, is_first)
         || has_lost_source(sender, site, &connection.hop.source, &result).await
     {
@@ -97,10 +98,10 @@ async fn send(
     let now = sender.clock.now();
     let mut judgement = sender.judge.judge(job, provider, result, hop, now);
     let doubt = review_relay(sender, site, connection, outgoing, &mut judgement);
-    if is_paced {
-        return Disposition::Settle(Box::new(sender.judge.paced(job, judgement)));
+    if let Some(reaction) = reaction {
+        judgement = sender.judge.adjust(job, judgement, reaction);
     }
-    if doubt.is_some() {
+    if is_paced || doubt.is_some() {
         return Disposition::Settle(Box::new(judgement));
     }
     reroute::reroute(sender, site, connection, outgoing, &judgement)

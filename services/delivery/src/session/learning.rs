@@ -1,149 +1,290 @@
-//! Tells the throttle what a provider has answered, so that it learns the provider's limits.
+//! Tells the throttle what a provider has answered, so that it learns the provider's limits and blocks.
 //!
 //! A refusal is *paced* if the throttle reacts to it by sending more slowly. Its message is retried soon, and needs
 //! no circuit breaker and no other mail exchanger: the limit applies to all of them.
 
-use classify::{Limited, Refusal, SmtpStage};
-use model::{Address, Provider, Reply, Timestamp};
-use smtp::client::{Outcome, Party};
-use throttle::{Answer, Attempt, Limits, SlotGuard};
+use classify::{Limited, Refusal, SmtpStage, Subject};
+use model::{Address, Class, Provider, Reply, Timestamp};
+use smtp::client::{self, Outcome};
+use throttle::{Answer, Attempt, Party, SlotGuard, Waiter as _};
 
 use super::peer::Permit;
 use super::sender::Sender;
-use crate::connect::{Connection, NotConnected};
+use crate::connect::{Blame, Connection, NotConnected};
 use crate::job::ActiveJob;
-use crate::judge::stage;
-use crate::limiter::domains::scope_of;
+use crate::judge::{Reaction, stage};
+use crate::limiter::tenant_scopes::{ScopeKind, TenantScopes};
 use crate::site::{Site, Turn};
 
-/// Records the outcome of a transaction. Returns whether it is a paced refusal.
+/// Records the outcome of a transaction.
 pub(super) async fn record_outcome(
     sender: &Sender,
     site: &Site,
-    Permit { slot, target }: &Permit,
+    permit: &Permit,
     connection: &mut Connection,
     active: &ActiveJob,
     outcome: &Outcome,
-) -> bool {
+) -> Option<Reaction> {
     let carried = connection.transactions;
     connection.transactions += 1;
-    let Some(began) = active.times.taken.filter(|_| slot.is_learning()) else {
-        return false;
+    let began = active.times.taken.filter(|_| permit.slot.is_learning())?;
+    let hop = &connection.hop;
+    let transaction = Transaction {
+        sender,
+        scopes: &sender.limiter.tenant_scopes,
+        permit,
+        active,
+        provider: site.route.provider_of(&hop.mx_host),
+        began,
+        mx_host: &hop.mx_host,
+        is_relayed: site.pool.outlet(&hop.source).is_some_and(|it| it.connector.relay().is_some()),
     };
-    let stored;
     let refusal = match outcome {
-        Outcome::Refused(refusal) if refusal.by == Party::Us => return false,
-        Outcome::Refused(_) if !sender.standings.speaks_for_provider(target) => {
-            return false;
+        Outcome::Delivered(_) => {
+            transaction.record(Answer::Accepted(transaction.attempt())).await;
+            return None;
         }
-        Outcome::Refused(refusal) => {
-            let provider = &connection.hop.provider;
-            let job = &active.job;
-            let read = |reply: &Reply| limited(sender, provider, stage(refusal.verb), reply);
-            let limited = read(&refusal.reply);
-            let addresses = job.sender.iter().chain([&job.recipient]);
-            // Servers quote addresses, and a tenant can write "rate limited" into one.
-            if limited.is_some() && read(&without(addresses, &refusal.reply)) != limited {
-                return false;
-            }
-            stored = refusal.reply.without_recipient(&job.recipient);
-            limited.map(|limited| (limited, &stored))
-        }
-        Outcome::Delivered(_) => None,
+        Outcome::Refused(refusal) => refusal,
     };
-    if let Some((Limited::Rate | Limited::Connections, _)) = refusal {
-        sender.standings.record_limit(target);
+    if refusal.by == client::Party::Us {
+        return None;
     }
-    let domains = &sender.limiter.domains;
-    let provider = site.route.provider_of(&connection.hop.mx_host);
-    match refusal {
-        None | Some((Limited::Mailbox, _)) => {
-            let suspect = match outcome {
-                Outcome::Refused(refused) if refusal.is_none() => {
-                    let provider = &connection.hop.provider;
-                    suspect(sender, provider, stage(refused.verb), &refused.reply)
-                        .map(|reply| reply.without_recipient(&active.job.recipient))
-                }
-                Outcome::Refused(_) | Outcome::Delivered(_) => None,
-            };
-            let attempt = match active.job.attempt {
-                0 => Attempt::First(&active.job.tenant),
-                _ => Attempt::Retry(&active.job.tenant),
-            };
-            slot.record(Answer::Unnamed(attempt, suspect.as_ref()), began).await;
-            if let Some(scope) = domains.watched(provider, &active.job) {
-                sender.throttle.record(scope, &Limits::of_domain(), Answer::Passed, began).await;
+    let stage = stage(refusal.verb);
+    let read = |reply: &Reply| Meaning::of(sender, &hop.provider, stage, reply);
+    let meaning = read(&refusal.reply);
+    let addresses = active.job.sender.iter().chain([&active.job.recipient]);
+    // Servers quote addresses, and a tenant can write "rate limited" into one.
+    if meaning != Meaning::Other && read(&without(addresses, &refusal.reply)) != meaning {
+        return None;
+    }
+    let reply = &refusal.reply.without_recipient(&active.job.recipient);
+    let is_permanent_for_recipient = reply.is_permanent() && stage.knows_the_recipient();
+    let reaction = match meaning {
+        Meaning::Block(subject) => transaction.record_block(subject, stage, reply).await,
+        Meaning::Limit(_) | Meaning::Other => None,
+    };
+    if !sender.standings.speaks_for_provider(&permit.target) {
+        return reaction;
+    }
+    match meaning {
+        Meaning::Limit(Limited::MessagesPerConnection) => {
+            if connection.delivered > 0 && !is_permanent_for_recipient {
+                permit.slot.record(Answer::TooManyMessages(reply, carried), began).await;
             }
-            return suspect.is_some() && slot.has_unnamed_limit();
+            return None;
         }
-        Some((Limited::MessagesPerConnection, reply)) => {
-            if connection.delivered > 0 {
-                slot.record(Answer::TooManyMessages(reply, carried), began).await;
-            }
-            return false;
-        }
-        Some((Limited::Rate, reply)) => slot.record(Answer::TooFast(reply), began).await,
-        Some((Limited::Connections, reply)) => {
-            connection.is_retired = true;
-            record_too_many_connections(slot, reply, began).await;
-        }
-        Some((Limited::SendingDomain, reply)) => {
-            let Some(scope) = scope_of(provider, &active.job) else {
-                return false;
-            };
-            domains.watch(scope.clone());
-            sender
-                .throttle
-                .record(scope, &Limits::of_domain(), Answer::TooFast(reply), began)
-                .await;
-            sender.limiter.domain_refused.notify_one();
+        Meaning::Limit(Limited::Mailbox) | Meaning::Block(_) | Meaning::Other => {}
+        // A relay refuses permanently for our account, and not for our pace (`judge::relay`).
+        Meaning::Limit(_) if transaction.is_relayed && is_permanent_for_recipient => {}
+        Meaning::Limit(limited) => {
+            let is_recorded = transaction.record_limit(limited, stage, reply).await;
+            connection.is_retired |= limited == Limited::Connections;
+            return is_recorded.then_some(Reaction::Paced);
         }
     }
-    true
+    let is_suspect = meaning != Meaning::Limit(Limited::Mailbox)
+        && may_hide_limit(sender, &hop.provider, stage, &refusal.reply);
+    let attempt = transaction.attempt();
+    permit.slot.record(Answer::Unnamed(attempt, is_suspect.then_some(reply)), began).await;
+    let answer = Answer::Unnamed(attempt, None);
+    transaction.scopes.record(transaction.provider, &active.job, answer, began).await;
+    let is_paced = is_suspect && permit.slot.has_unnamed_limit();
+    is_paced.then_some(Reaction::Paced).or(reaction)
 }
 
-/// Records a connection that failed. Returns whether it is a paced refusal, which has been dealt with: at most one
-/// job loses an attempt, so that operators see the reply, and the others wait.
+/// What a refusal means for other mail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Meaning {
+    Limit(Limited),
+    Block(Subject),
+    Other,
+}
+
+impl Meaning {
+    fn of(sender: &Sender, provider: &Provider, stage: SmtpStage, reply: &Reply) -> Self {
+        let classifier = &sender.judge.classifier;
+        let refusal = Refusal::from_reply(stage, reply, provider);
+        match classifier.limited(&refusal) {
+            Some(limited) => Self::Limit(limited),
+            None => classifier.blocked(&refusal).map_or(Self::Other, Self::Block),
+        }
+    }
+}
+
+/// A transaction that has got its reply.
+struct Transaction<'a> {
+    sender: &'a Sender,
+    scopes: &'a TenantScopes,
+    permit: &'a Permit,
+    active: &'a ActiveJob,
+    provider: &'a Provider,
+    began: Timestamp,
+    mx_host: &'a str,
+    is_relayed: bool,
+}
+
+impl Transaction<'_> {
+    fn attempt(&self) -> Attempt<'_> {
+        let job = &self.active.job;
+        match job.attempt {
+            0 => Attempt::First(&job.tenant),
+            _ => Attempt::Retry(&job.tenant),
+        }
+    }
+
+    /// Records `answer` for the path, and for the tenant's scopes.
+    async fn record(&self, answer: Answer<'_>) {
+        self.permit.slot.record(answer, self.began).await;
+        self.scopes.record(self.provider, &self.active.job, answer, self.began).await;
+    }
+
+    /// Records `refusal` for the job's scope of this `kind`. Returns whether it has one.
+    async fn record_refusal(&self, kind: ScopeKind, refusal: Answer<'_>) -> bool {
+        let Some(scope) = kind.of(self.provider, &self.active.job) else {
+            return false;
+        };
+        self.scopes.record_refusal(scope, refusal, self.began).await;
+        true
+    }
+
+    /// Records a refusal for our pace. Returns whether a scope is limited by it.
+    async fn record_limit(&self, limited: Limited, stage: SmtpStage, reply: &Reply) -> bool {
+        let Permit { slot, target } = self.permit;
+        let too_fast = Answer::TooFast(reply);
+        // Customers can write permanent refusals of their own, and a limit without a subject may be the sender's.
+        if reply.is_permanent() && stage.knows_the_recipient() {
+            let refusal = Refusal::from_reply(stage, reply, self.provider);
+            let is_explicit = limited == Limited::SendingDomain
+                || self.sender.judge.classifier.subject(&refusal) == Some(Subject::Source);
+            if !(is_own_domain(self.active, self.mx_host) && is_explicit) {
+                return self.record_refusal(ScopeKind::RecipientDomain, too_fast).await;
+            }
+        }
+        if limited == Limited::SendingDomain {
+            return self.record_refusal(ScopeKind::SendingDomain, too_fast).await;
+        }
+        self.sender.standings.record_limit(target);
+        if limited == Limited::Connections {
+            record_too_many_connections(slot, reply, self.began).await;
+        } else {
+            slot.record(too_fast, self.began).await;
+        }
+        true
+    }
+
+    /// Records a refusal for a block of `subject`, in each scope that can explain it (ADR 92).
+    async fn record_block(
+        &self,
+        subject: Subject,
+        stage: SmtpStage,
+        reply: &Reply,
+    ) -> Option<Reaction> {
+        let job = &*self.active.job;
+        // A stranger can write a part of a transactional message, such as the name in a form.
+        let is_one_message = subject == Subject::Content && job.class == Class::Transactional;
+        if is_one_message || self.is_relayed || job.tenant.is_operator() {
+            return None;
+        }
+        if stage.knows_the_recipient() && !is_own_domain(self.active, self.mx_host) {
+            let refusal = Answer::Blocked(reply, job.class, Party::mailbox(&job.recipient));
+            self.record_refusal(ScopeKind::RecipientDomain, refusal).await;
+        }
+        let party = party(self.sender, self.active, self.provider, self.mx_host, stage);
+        let refusal = Answer::Blocked(reply, job.class, party);
+        if subject == Subject::Source {
+            self.permit.slot.record(refusal, self.began).await;
+        }
+        // Whatever a reply to the content says, the content may have caused it.
+        if subject != Subject::Source || stage == SmtpStage::EndOfData {
+            self.record_refusal(ScopeKind::Campaign, refusal).await;
+            if subject != Subject::Content {
+                self.record_refusal(ScopeKind::SendingDomain, refusal).await;
+            }
+        }
+        let is_paused = self.sender.throttle.is_blocked(&self.permit.target.path)
+            || self.scopes.is_blocked(self.provider, job);
+        Some(if is_paused { Reaction::Paused } else { Reaction::Counted })
+    }
+}
+
+/// Who can have caused a refusal of `active` by `mx_host`. Anybody's domain can name a host of a well-known provider.
+fn party(
+    sender: &Sender,
+    active: &ActiveJob,
+    provider: &Provider,
+    mx_host: &str,
+    stage: SmtpStage,
+) -> Party {
+    let is_own = is_own_domain(active, mx_host);
+    if !stage.knows_the_recipient() && (is_own || !sender.limiter.knows(provider)) {
+        Party::PROVIDER
+    } else if is_own {
+        Party::mailbox(&active.job.recipient)
+    } else if active.is_proven {
+        Party::customer(active.job.destination())
+    } else {
+        Party::STRANGER
+    }
+}
+
+fn is_own_domain(active: &ActiveJob, mx_host: &str) -> bool {
+    routing::is_own_domain(active.job.destination().as_str(), mx_host)
+}
+
+/// Records a connection that failed. A paced refusal has then been dealt with: at most one job loses an attempt, so
+/// that operators see the reply, and the others wait.
 pub(super) async fn record_failure(
     sender: &Sender,
     site: &Site,
     Permit { slot, target }: &Permit,
     failure: &NotConnected,
     began: Timestamp,
-) -> bool {
+) -> Option<Reaction> {
     let refusal = failure.refused_at.zip(failure.reply.as_ref());
     let hop = failure.hop.as_ref();
-    let is_provider = hop.is_none_or(|hop| hop.provider == target.path.provider)
-        && sender.standings.speaks_for_provider(target);
-    let Some((stage, reply)) = refusal.filter(|_| slot.is_learning() && is_provider) else {
-        return false;
-    };
-    let limited = limited(sender, &target.path.provider, stage, reply);
-    if let Some(Limited::Rate | Limited::Connections) = limited {
-        sender.standings.record_limit(target);
+    let provider = &target.path.provider;
+    let is_provider = hop.is_none_or(|hop| hop.provider == *provider);
+    let (stage, reply) = refusal.filter(|_| slot.is_learning() && is_provider)?;
+    let meaning = Meaning::of(sender, provider, stage, reply);
+    let mut reaction = None;
+    // A source that a relay refuses is out of order, and is tested as such.
+    if matches!(meaning, Meaning::Block(_)) && failure.blame != Blame::Source {
+        let mx_host = hop.map_or("", |hop| &hop.mx_host);
+        let (class, party) =
+            site.peek(|next| (next.job.class, party(sender, next, provider, mx_host, stage)))?;
+        slot.record(Answer::Blocked(reply, class, party), began).await;
+        let is_paused = sender.throttle.is_blocked(&target.path) && !site.has_notice();
+        reaction = Some(if is_paused { Reaction::Paused } else { Reaction::Counted });
     }
-    match limited {
-        Some(Limited::Connections) => {
+    if !sender.standings.speaks_for_provider(target) {
+        return reaction;
+    }
+    match meaning {
+        Meaning::Limit(Limited::Connections) => {
+            sender.standings.record_limit(target);
             if record_too_many_connections(slot, reply, began).await > 0 {
-                return true;
+                return Some(Reaction::Paced);
             }
         }
-        Some(Limited::Rate) => slot.record(Answer::TooFast(reply), began).await,
-        Some(_) => return false,
-        None => {
-            if let Some(reply) = suspect(sender, &target.path.provider, stage, reply) {
+        Meaning::Limit(Limited::Rate) => {
+            sender.standings.record_limit(target);
+            slot.record(Answer::TooFast(reply), began).await;
+        }
+        Meaning::Limit(_) => return None,
+        Meaning::Block(_) | Meaning::Other => {
+            if may_hide_limit(sender, provider, stage, reply) {
                 slot.record(Answer::Unnamed(Attempt::Connection, Some(reply)), began).await;
             }
-            return false;
+            return reaction;
         }
     }
+    let reaction = Some(Reaction::Paced);
     if let Some(active) = site.turn().and_then(Turn::take) {
         site.not_sent();
-        let judgement = super::open::judge_failure(sender, site, &active, failure);
-        let judgement = sender.judge.paced(&active.job, judgement);
+        let judgement = super::open::judge_failure(sender, site, &active, failure, reaction);
         sender.settle(active, Box::new(judgement));
     }
-    true
+    reaction
 }
 
 /// Returns how many other connections are open. If there are none, only a pause can help.
@@ -155,25 +296,9 @@ async fn record_too_many_connections(slot: &SlotGuard, reply: &Reply, began: Tim
     open
 }
 
-fn limited(
-    sender: &Sender,
-    provider: &Provider,
-    stage: SmtpStage,
-    reply: &Reply,
-) -> Option<Limited> {
-    let refusal = Refusal::from_reply(stage, reply, provider);
-    sender.judge.classifier.limited(&refusal)
-}
-
-/// `reply`, if it could be about our pace although it names no limit.
-fn suspect<'a>(
-    sender: &Sender,
-    provider: &Provider,
-    stage: SmtpStage,
-    reply: &'a Reply,
-) -> Option<&'a Reply> {
-    let refusal = Refusal::from_reply(stage, reply, provider);
-    Some(reply).filter(|_| sender.judge.classifier.may_hide_limit(&refusal))
+/// Whether `reply` could be about our pace although it names no limit.
+fn may_hide_limit(sender: &Sender, provider: &Provider, stage: SmtpStage, reply: &Reply) -> bool {
+    sender.judge.classifier.may_hide_limit(&Refusal::from_reply(stage, reply, provider))
 }
 
 /// `reply` without those parts of `addresses` that can be read as several words.

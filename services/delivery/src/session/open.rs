@@ -14,7 +14,7 @@ use crate::connect::admission::{Admission, Standing};
 use crate::connect::dial::SourceFault;
 use crate::connect::{Blame, Connection, NotConnected};
 use crate::job::ActiveJob;
-use crate::judge::{AttemptResult, Judgement};
+use crate::judge::{AttemptResult, Judgement, Reaction};
 use crate::site::claim::{Claim, SiteSource};
 use crate::site::session_count::SessionState;
 use crate::site::{Site, Turn};
@@ -71,15 +71,18 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedCo
             {
                 sender.refusal_warnings.warn(&path.provider, failure.class, reply);
             }
+            let mut reaction = None;
             if let Some(permit) = &permit {
                 if failure.reply.is_none() {
                     permit.slot.pass_token_on();
-                } else if learning::record_failure(sender, site, permit, &failure, begun).await {
-                    return None;
+                } else {
+                    reaction =
+                        learning::record_failure(sender, site, permit, &failure, begun).await;
                 }
             }
-            if !is_about_source(sender, site, &claim, &failure).await {
-                give_up(sender, site, &failure);
+            let is_paced = reaction == Some(Reaction::Paced);
+            if !is_paced && !is_about_source(sender, site, &claim, &failure).await {
+                give_up(sender, site, &failure, reaction);
             }
             None
         }
@@ -168,19 +171,19 @@ async fn is_about_source(
 /// Records a failed connection. If the site has other sessions, the waiting jobs are left to them.
 /// Otherwise each waiting job is settled with a failed attempt.
 ///
-/// Of a backlog, only one job is deferred. The others wait for the next probe, and not for their own retries: so they
+/// Of a backlog, and during a block, only one job is deferred. The others wait for the next probe, and not for their own retries: so they
 /// cost nothing while the site is down, and leave as soon as it is back (ADR 90).
-fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
+fn give_up(sender: &Sender, site: &Site, failure: &NotConnected, reaction: Option<Reaction>) {
     site.not_connected();
     if site.has_other_sessions() {
         return;
     }
     site.pause_connecting();
-    if site.has_backlog()
+    if (site.has_backlog() || reaction.is_some())
         && let Some(active) = site.turn().and_then(Turn::take)
     {
         site.not_sent();
-        let judgement = judge_failure(sender, site, &active, failure);
+        let judgement = judge_failure(sender, site, &active, failure, reaction);
         let is_deferred = judgement.event.next_attempt_at.is_some();
         // A job at the end of its lifetime says nothing about the others.
         let is_expired = judgement.event.kind == EventKind::Expired;
@@ -190,7 +193,7 @@ fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
         }
     }
     for active in site.take_all() {
-        let judgement = judge_failure(sender, site, &active, failure);
+        let judgement = judge_failure(sender, site, &active, failure, reaction);
         sender.settle(active, Box::new(judgement));
     }
 }
@@ -201,6 +204,7 @@ pub(super) fn judge_failure(
     site: &Site,
     active: &ActiveJob,
     failure: &NotConnected,
+    reaction: Option<Reaction>,
 ) -> Judgement {
     let result = AttemptResult::NotConnected {
         class: failure.class,
@@ -211,5 +215,9 @@ pub(super) fn judge_failure(
     let hop = failure.hop.clone();
     let now = sender.clock.now();
     let provider = site.route.provider_of(hop.as_ref().map_or("", |hop| &hop.mx_host));
-    sender.judge.judge(&active.job, provider, result, hop, now)
+    let judgement = sender.judge.judge(&active.job, provider, result, hop, now);
+    match reaction {
+        Some(reaction) => sender.judge.adjust(&active.job, judgement, reaction),
+        None => judgement,
+    }
 }

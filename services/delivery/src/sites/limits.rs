@@ -1,4 +1,4 @@
-//! Applies changed limits to the sites, and holds back the jobs of sending domains that have a limit.
+//! Applies changed limits to the sites, and holds back the jobs whose tenant's mail has a limit of its own.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use throttle::Bottleneck;
 use super::Sites;
 use crate::job::ActiveJob;
 use crate::limiter::Limiter;
-use crate::limiter::domains::LimitedDomain;
+use crate::limiter::tenant_scopes::{ScopeKind, TenantScope};
 use crate::site::Site;
 use crate::sources::pools::Placement;
 
@@ -27,16 +27,16 @@ impl Sites {
                 self.sender.throttle.update(&source.path, &limits);
             }
         }
-        self.hold_limited_domains();
+        self.hold_limited_mail();
     }
 
-    /// Takes the jobs out of the sites whose sending domain has got a limit since they came.
-    pub(crate) fn hold_limited_domains(&self) {
-        if self.limiter().domains.is_empty() {
+    /// Takes the jobs out of the sites whose scope has got a limit since they came.
+    pub(crate) fn hold_limited_mail(&self) {
+        if self.limiter().tenant_scopes.is_empty() {
             return;
         }
         for site in self.all() {
-            for active in site.take(|active| self.limited_domain(site.provider(), active).is_some())
+            for active in site.take(|active| self.limited_scope(site.provider(), active).is_some())
             {
                 let route = Arc::clone(&site.route);
                 let pool = Arc::clone(&site.pool);
@@ -46,29 +46,29 @@ impl Sites {
         }
     }
 
-    /// The sending domain whose token `active` needs before it may go to a site of `provider`.
-    pub(super) fn limited_domain(
+    /// The scope whose token `active` needs next, before it may go to a site of `provider`.
+    pub(super) fn limited_scope(
         &self,
         provider: &Provider,
         active: &ActiveJob,
-    ) -> Option<Arc<LimitedDomain>> {
-        let domain = self.limiter().domains.limited(provider, &active.job)?;
-        let is_learning = || self.limiter().is_learning(provider);
-        (!active.has_domain_token && is_learning()).then_some(domain)
+    ) -> Option<(ScopeKind, Arc<TenantScope>)> {
+        let limiter = self.limiter();
+        let limited = limiter.tenant_scopes.limited(provider, &active.job, active.passed_scope);
+        limited.filter(|_| limiter.is_learning(provider))
     }
 
-    /// Passes a job to its site once it has a token of its sending domain, or postpones it.
+    /// Passes a job on once it has a token of its scope, or postpones it.
     pub(super) fn hold(
         &self,
-        domain: Arc<LimitedDomain>,
+        (kind, limited): (ScopeKind, Arc<TenantScope>),
         placement: Placement,
         mut active: ActiveJob,
     ) {
-        let cause = Cause::Destination(Tag::of(domain.scope()));
+        let cause = Cause::Destination(Tag::of(limited.scope()));
         let this = self.clone();
-        self.tasks.spawn("wait for a sending domain", async move {
+        self.tasks.spawn("wait for a tenant's limit", async move {
             let must_wait = tokio::select! {
-                must_wait = this.wait_for_domain(&domain, cause, &placement, &active) => must_wait,
+                must_wait = this.wait_for_token(&limited, cause, &placement, &active) => must_wait,
                 () = this.tasks.shutdown().requested() => return active.give_back().await,
             };
             if let Some(cause) = must_wait {
@@ -79,15 +79,15 @@ impl Sites {
             if placement.pool.revision < this.pools_revision.load(Ordering::Relaxed) {
                 return this.postpone(active, Cause::Turn);
             }
-            active.has_domain_token = true;
+            active.passed_scope = Some(kind);
             this.push(placement, active);
         });
     }
 
     /// Waits for a token. Returns a cause if the job must wait in the queue instead, or has ended.
-    async fn wait_for_domain(
+    async fn wait_for_token(
         &self,
-        domain: &LimitedDomain,
+        limited: &TenantScope,
         cause: Cause,
         placement: &Placement,
         active: &ActiveJob,
@@ -95,19 +95,25 @@ impl Sites {
         let job = &*active.job;
         let screen = &self.sender.screen;
         while screen.screen(job).is_none() && active.occupancy.wait_for(&job.tenant, cause) {
-            let has_token = self.limiter().domains.token(domain, job.class).await;
+            let has_token = self.limiter().tenant_scopes.token(limited, job.class).await;
             let suspension =
                 screen.orders.current().suspension_of(job, Some(placement.route.provider()));
             if has_token || suspension.is_some() {
                 return suspension;
             }
+            let is_learning = self.limiter().is_learning(placement.route.provider());
+            if !is_learning || placement.pool.fallback_for(job, self.sender.clock.now()).is_some() {
+                return Some(Cause::Turn);
+            }
         }
         Some(cause)
     }
 
-    /// Whether all working sources of the site have used up a cap. That can last for a day.
-    pub(super) fn is_capped(&self, site: &Site) -> bool {
+    /// Whether all working sources of the site have used up a cap, or are paused. That can last for days.
+    pub(super) fn is_closed(&self, site: &Site) -> bool {
         let mut working = site.sources.iter().filter(|source| source.outlet.works());
-        working.all(|source| matches!(self.bottleneck(source), Some(Bottleneck::Cap(..))))
+        working.all(|source| {
+            matches!(self.bottleneck(source), Some(Bottleneck::Cap(..) | Bottleneck::Pause(_)))
+        })
     }
 }

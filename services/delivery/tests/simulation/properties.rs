@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::EventKind;
 
 use crate::run::Outcome;
-use crate::world::{Behaviour, Campaign, GOOGLE, World};
+use crate::world::{BLOCKS_END, Behaviour, Campaign, GOOGLE, World};
 
 /// "A few seconds": a worker takes 5 s to find that a job cannot proceed, and lists the waitlists once a second.
 const FEW_SECONDS: Duration = Duration::from_secs(10);
@@ -14,12 +14,15 @@ const FEW_SECONDS: Duration = Duration::from_secs(10);
 const LONGEST_IDLE: Duration = Duration::from_secs(20);
 /// Of two tenants with a backlog for the same bottleneck, neither gets more than this multiple of the other.
 const LARGEST_RATIO: f64 = 1.5;
+/// The attempts that one worker may make for one campaign at a domain that blocks it.
+const BLOCKED_ATTEMPTS: u32 = 100;
 
 pub(crate) fn violations(world: &World, outcome: &Outcome, control: &Outcome) -> Vec<String> {
     let checks = [
         ("isolation", isolation(world, outcome, control)),
         ("fairness", fairness(world, outcome)),
         ("work conservation", work_conservation(world, outcome)),
+        ("backoff", backoff(world, outcome)),
         ("safety", safety(world, outcome)),
     ];
     let named = checks.into_iter().flat_map(|(property, violations)| {
@@ -123,6 +126,27 @@ fn work_conservation(world: &World, outcome: &Outcome) -> Vec<String> {
                     campaign.group, gap[0], gap[1], campaign.tenant
                 ));
             }
+        }
+    }
+    violations
+}
+
+/// A domain that blocks mail sees few attempts, and gets mail again soon after the block.
+fn backoff(world: &World, outcome: &Outcome) -> Vec<String> {
+    let mut violations = Vec::new();
+    for (number, group) in world.groups.iter().enumerate() {
+        let campaigns = world.campaigns.iter().zip(&outcome.accepted);
+        let campaigns: Vec<_> = campaigns.filter(|(it, _)| it.group == number).collect();
+        let senders = (campaigns.len() * world.workers.len()) as u32;
+        let blocked = outcome.blocked[number];
+        if blocked > BLOCKED_ATTEMPTS * senders * group.domains {
+            violations.push(format!("group {number} has refused {blocked} attempts"));
+        }
+        let first = campaigns.iter().filter_map(|(_, all)| Some(all.first()?.1)).min();
+        // A few messages for each domain show no block, and follow the retry schedule.
+        let is_paused = blocked > 0 && group.domains <= 40;
+        if let Some(first) = first.filter(|first| is_paused && *first > 2 * BLOCKS_END) {
+            violations.push(format!("group {number} got its first mail at {first:.0?}"));
         }
     }
     violations

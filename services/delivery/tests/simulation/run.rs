@@ -37,6 +37,8 @@ const LONGEST: Duration = Duration::from_secs(900);
 pub(crate) struct Outcome {
     /// For each campaign, and then each probe: which of its messages were accepted, and when.
     pub(crate) accepted: Vec<Vec<(u32, Duration)>>,
+    /// For each group, how many attempts it has refused for a block.
+    pub(crate) blocked: Vec<u32>,
     /// The final events of the jobs.
     pub(crate) events: Vec<Event>,
     /// The most jobs that one worker had in progress.
@@ -115,7 +117,8 @@ async fn run_to_end(world: Arc<World>) -> anyhow::Result<Outcome> {
     }
     let events = redis.completion_records().into_iter();
     let events = events.map(|event| api::decode_event(&event)).collect::<Result<_, _>>()?;
-    Ok(Outcome { accepted, events, most_in_progress, left: left() })
+    let blocked = mx_hosts.blocked.lock().clone();
+    Ok(Outcome { accepted, blocked, events, most_in_progress, left: left() })
 }
 
 fn in_progress(metrics: &Metrics) -> anyhow::Result<usize> {

@@ -16,6 +16,7 @@ pub(crate) const GOOGLE: usize = 0;
 const OTHER: usize = 1;
 /// Single messages are submitted during this time.
 const PROBING: Duration = Duration::from_secs(60);
+pub(crate) const BLOCKS_END: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone)]
 pub(crate) struct World {
@@ -50,11 +51,20 @@ pub(crate) enum Behaviour {
     /// It refuses the messages beyond this many a second.
     HiddenLimit(u32),
     Greylists,
+    /// It refuses all mail at this stage, until [`BLOCKS_END`].
+    Blocks(Stage),
     /// It never answers the final dot.
     Stalls,
     RefusesConnections,
     DropsPackets,
     SilentDns,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Greeting,
+    Recipient,
+    FinalDot,
 }
 
 /// Messages that are submitted together.
@@ -107,8 +117,11 @@ impl Destination {
     }
 
     pub(crate) fn mx_host(self, group: &Group) -> String {
-        let zone =
-            if group.is_at_google { "google.com".into() } else { format!("mx{}.test", self.group) };
+        let zone = match group.behaviour {
+            _ if group.is_at_google => "google.com".to_owned(),
+            Behaviour::Blocks(_) => self.domain(),
+            _ => format!("mx{}.test", self.group),
+        };
         format!("g{}-{}.{zone}", self.group, self.number)
     }
 
@@ -160,6 +173,14 @@ impl World {
             world.add_campaign(class, rng);
         }
         world.add_probes(usual_class, rng);
+        for group in &mut world.groups[OTHER + 1..] {
+            if group.behaviour == Behaviour::Works && rng.random_bool(0.3) {
+                let stages = [Stage::Greeting, Stage::Recipient, Stage::FinalDot];
+                group.behaviour = Behaviour::Blocks(one_of(rng, &stages));
+                // At Google, these are customers with rules of their own.
+                group.is_at_google |= rng.random_bool(0.3);
+            }
+        }
         world
     }
 

@@ -1,16 +1,23 @@
 //! The panels about learned limits and caps, on the dashboard Providers.
 
-use delivery::metrics::limits::{CAP_USE, CUT_TIME, LEARNED_CONNECTIONS, LEARNED_RATE};
+use delivery::metrics::limits::{BLOCKED, CAP_USE, CUT_TIME, LEARNED_CONNECTIONS, LEARNED_RATE};
 
 use super::{COUNT, PER_SECOND, SECONDS};
 use crate::observe::panel::Panel;
 use crate::observe::query::shown;
 
-pub(super) fn panels() -> [Panel; 4] {
+pub(super) fn panels() -> [Panel; 5] {
     // All workers report the same values.
     let of = |metric| shown(metric).only("provider", "$provider").max(&["provider", "source"]);
     let name = "{{provider}} from {{source}}";
     [
+        Panel::lines(
+            "Blocked sources",
+            COUNT,
+            of(&BLOCKED),
+            name,
+            "Their mail is paused, and single messages test the provider. `postrider limit list` shows its reply.",
+        ),
         Panel::lines(
             "Learned rate",
             PER_SECOND,

@@ -5,7 +5,8 @@ mod print;
 use std::process::ExitCode;
 
 use api::v1::{
-    LimitSettings, ListLimitsRequest, ListLimitsResponse, RemoveLimitsRequest, SetLimitsRequest,
+    LimitSettings, ListLimitsRequest, ListLimitsResponse, RemoveLimitsRequest, ResetLimitsRequest,
+    SetLimitsRequest,
 };
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use model::Rates;
@@ -30,7 +31,9 @@ enum LimitCommand {
     /// Change the limits of a provider. Values that you do not give stay the same.
     Set(SetArgs),
     /// Remove the limits that were set for a provider. The configuration and the defaults apply again.
-    Remove(RemoveArgs),
+    Remove(ProviderArgs),
+    /// Forget what was learned from a provider's refusals, and end its pauses.
+    Reset(ProviderArgs),
 }
 
 #[derive(Debug, Args)]
@@ -80,7 +83,7 @@ enum Switch {
 }
 
 #[derive(Debug, Args)]
-struct RemoveArgs {
+struct ProviderArgs {
     /// The provider, or all.
     provider: String,
 
@@ -97,11 +100,17 @@ pub(crate) async fn run(args: &LimitArgs) -> anyhow::Result<ExitCode> {
             common.ask(call, |listed| print::page(listed).print()).await
         }
         LimitCommand::Set(args) => set(args).await,
-        LimitCommand::Remove(RemoveArgs { provider, common }) => {
+        LimitCommand::Remove(ProviderArgs { provider, common }) => {
             let request = RemoveLimitsRequest { provider: provider.clone() };
             let call = async |client: &ApiClient| client.limits().remove_limits(request).await;
             let text = format!("removed the limits of {provider}");
             common.run(call, |_, output| output.line(text, json!({ "removed": provider }))).await
+        }
+        LimitCommand::Reset(ProviderArgs { provider, common }) => {
+            let request = ResetLimitsRequest { provider: provider.clone() };
+            let call = async |client: &ApiClient| client.limits().reset_limits(request).await;
+            let text = format!("reset the learned limits of {provider}");
+            common.run(call, |_, output| output.line(text, json!({ "reset": provider }))).await
         }
     }
 }

@@ -8,7 +8,7 @@ use api::v1::Limit;
 use model::{Class, Order};
 use telemetry::OTHER;
 
-use super::{Sum, attempted_at, domain_limit, limit};
+use super::{Sum, attempted_at, limit, tenant_limit};
 use crate::metrics::WaitingSeries;
 use crate::operations::snapshots::Snapshot;
 use crate::operations::waiting::{State, Suspensions};
@@ -37,7 +37,7 @@ impl Snapshot {
                     let mut sum = attempts.get(name).copied().unwrap_or_default();
                     sum.add(&Sum::of_waiting(waiting, None));
                     let (limit, _) = limit(self, &sum, provider);
-                    let domain = domain_limit(limit, provider, Some(&waiting.mail.tenant));
+                    let domain = tenant_limit(limit, provider, Some(&waiting.mail.tenant));
                     reason(domain.map_or(limit, |(limit, _)| limit))
                 }
             };

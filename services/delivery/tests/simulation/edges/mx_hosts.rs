@@ -10,13 +10,19 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 
-use crate::world::{Behaviour, World};
+use crate::world::{BLOCKS_END, Behaviour, Stage, World};
+
+const ADDRESS_BLOCKED: &str = "554 5.7.1 your IP address is on our block list\r\n";
+const DOMAIN_BLOCKED: &str = "550 5.7.26 unauthenticated mail is not accepted\r\n";
 
 /// All MX hosts.
 pub(crate) struct MxHosts {
     world: Arc<World>,
     /// The local part of each accepted recipient, with its time.
     pub(crate) ledger: Mutex<Vec<(String, Instant)>>,
+    /// For each group, how many attempts it has refused for a block.
+    pub(crate) blocked: Mutex<Vec<u32>>,
+    began: Instant,
     greylisted: Mutex<BTreeSet<String>>,
     /// For each group, when it has accepted recipients in the last second.
     recent: Mutex<Vec<VecDeque<Instant>>>,
@@ -27,6 +33,8 @@ impl MxHosts {
         let hosts = Arc::new(Self {
             world: Arc::clone(world),
             ledger: Mutex::default(),
+            blocked: Mutex::new(vec![0; world.groups.len()]),
+            began: Instant::now(),
             greylisted: Mutex::default(),
             recent: Mutex::new(vec![VecDeque::new(); world.groups.len()]),
         });
@@ -46,6 +54,9 @@ impl MxHosts {
         group: usize,
     ) -> std::io::Result<()> {
         let behaviour = self.world.groups[group].behaviour;
+        if self.blocks(group, Stage::Greeting) {
+            return socket.write_all(ADDRESS_BLOCKED.as_bytes()).await;
+        }
         let mut replies = String::from("220 mx.test\r\n");
         let mut recipient = None;
         let mut is_in_data = false;
@@ -60,6 +71,10 @@ impl MxHosts {
                 return Ok(());
             }
             replies += match line.get(..4).unwrap_or(&line) {
+                ".\r\n" if self.blocks(group, Stage::FinalDot) => {
+                    is_in_data = false;
+                    DOMAIN_BLOCKED
+                }
                 ".\r\n" if behaviour != Behaviour::Stalls => {
                     is_in_data = false;
                     self.ledger.lock().extend(recipient.take().map(|to| (to, Instant::now())));
@@ -84,8 +99,17 @@ impl MxHosts {
         }
     }
 
+    /// Whether `group` refuses an attempt at `stage` now. Counts it.
+    fn blocks(&self, group: usize, stage: Stage) -> bool {
+        let blocks = self.world.groups[group].behaviour == Behaviour::Blocks(stage)
+            && self.began.elapsed() < BLOCKS_END;
+        self.blocked.lock()[group] += u32::from(blocks);
+        blocks
+    }
+
     fn refusal(&self, group: usize, recipient: &str) -> Option<&'static str> {
         match self.world.groups[group].behaviour {
+            _ if self.blocks(group, Stage::Recipient) => Some(ADDRESS_BLOCKED),
             Behaviour::Greylists if self.greylisted.lock().insert(recipient.to_owned()) => {
                 Some("450 4.2.0 greylisted, try again later\r\n")
             }

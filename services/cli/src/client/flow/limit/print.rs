@@ -78,16 +78,14 @@ fn with_origin(limit: &LimitValue) -> String {
 
 fn learned(learned: &[LearnedLimits]) -> Table {
     let numbers = ["RATE", "CONNS", "MSGS/CONN", "SENT/H", "SENT/24H"].map(Number);
-    let mut table = Table::new([&[Text("PROVIDER"), Text("FROM")], &numbers[..]].concat());
+    let mut table = Table::new([&[Text("PROVIDER"), Text("SCOPE")], &numbers[..]].concat());
     let count = |count: u32| Cell::new(if count == 0 { "-".to_owned() } else { count.to_string() });
     for row in learned {
         table.row([
             Cell::new(&row.provider),
-            Cell::new(match row.sending_domain.as_str() {
-                "" => format!("source {}", row.source),
-                domain => format!("domain {domain} of {}", row.tenant),
-            }),
+            Cell::new(row.scope()),
             match (row.paused_until, row.messages_per_second > 0.0) {
+                (Some(_), _) if row.is_blocked => Cell::toned(Tone::Bad, "blocked"),
                 (Some(_), _) => Cell::toned(Tone::Bad, "paused"),
                 (None, true) => Cell::new(describe_rate(row.messages_per_second)),
                 (None, false) => Cell::new("-"),

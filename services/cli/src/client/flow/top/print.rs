@@ -122,7 +122,7 @@ fn limit(row: &TopRow, now: Timestamp) -> String {
         Limit::Paused => with("paused after refusals"),
         Limit::WarmUp => with("warm-up"),
         Limit::Cap => with("our cap"),
-        Limit::SendingDomain => with("the limit for a sending domain"),
+        Limit::SendingDomain => with("the provider's limit for a tenant"),
         Limit::CircuitBreaker => {
             let failed_at = row.failed_at.as_ref().and_then(api::timestamp_from_wire);
             let ago = failed_at.map(|at| format!(" {} ago", age(at, now)));

@@ -1,0 +1,187 @@
+//! The rule that tells a block from single refusals (ADR 92).
+//!
+//! A provider blocks a scope if it has refused several attempts in a row, and accepted none. Anybody can provoke
+//! refusals for a mailbox or a domain of their own, so these must also come from several parties.
+
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::ops::AddAssign;
+
+use model::{Address, Class, Domain};
+use serde::{Deserialize, Serialize};
+
+/// A block needs this many refusals in a row, from this many parties.
+const MIN_REFUSALS: u32 = 10;
+const MIN_PARTIES: u32 = 3;
+
+/// Who can have caused a refusal.
+#[derive(Debug, Clone, Copy)]
+pub struct Party(u64);
+
+impl Party {
+    /// Only the provider itself. It counts as any number of parties.
+    pub const PROVIDER: Self = Self(u64::MAX);
+    /// Anybody. Such refusals prolong a block, and do not prove one.
+    pub const STRANGER: Self = Self(0);
+
+    /// The provider, or the owner of this mailbox.
+    pub fn mailbox(address: &Address) -> Self {
+        Self(bit(address))
+    }
+
+    /// The provider, or its customer with this domain, which used to accept our mail.
+    pub fn customer(domain: &Domain) -> Self {
+        Self(bit(domain))
+    }
+}
+
+/// The refusals for a block since a message was last accepted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Streak {
+    pub(crate) refusals: u32,
+    /// One bit for each party.
+    parties: u64,
+    pub(crate) has_transactional: bool,
+}
+
+impl Streak {
+    /// One refusal of mail of `class`.
+    pub(crate) fn of(class: Class, Party(parties): Party) -> Self {
+        Self { refusals: 1, parties, has_transactional: class == Class::Transactional }
+    }
+
+    pub(crate) fn is_block(self) -> bool {
+        self.refusals >= MIN_REFUSALS && self.parties.count_ones() >= MIN_PARTIES
+    }
+}
+
+impl AddAssign for Streak {
+    fn add_assign(&mut self, other: Self) {
+        self.refusals = self.refusals.saturating_add(other.refusals);
+        self.parties |= other.parties;
+        self.has_transactional |= other.has_transactional;
+    }
+}
+
+/// The bit that stands for `value` in a set of 64 bits.
+pub(super) fn bit(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    1 << (hasher.finish() % u64::from(u64::BITS))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Path, Provider, Rate, Reply, Tenant};
+
+    use super::*;
+    use crate::learning::tracker::{Answer, Attempt, Tracker};
+    use crate::learning::{Seconds, timestamp};
+    use crate::{Limits, Scope};
+
+    /// A worker that starts at 20 messages a second, and shares each answer at once.
+    struct Sender {
+        tracker: Tracker,
+        tenant: Tenant,
+        now: Seconds,
+    }
+
+    impl Sender {
+        fn new() -> Self {
+            let path = Path { provider: Provider::new("google"), source: "eu-1".parse().unwrap() };
+            let mut limits = Limits::of_tenant();
+            limits.start.as_mut().unwrap().rate = Some(Rate::per_second(20));
+            let tracker = Tracker::new(Scope::Path(path), limits);
+            Self { tracker, tenant: "acme".parse().unwrap(), now: 1e9 }
+        }
+
+        fn record(&mut self, answer: Answer<'_>) {
+            self.now += 1.0 / self.rate();
+            self.tracker.record(answer, timestamp(self.now));
+            self.tracker.news.replies.waited = true;
+            let change = self.tracker.take_change(None).unwrap();
+            let proposal = self.tracker.propose(&change, 1, self.now);
+            self.tracker.commit(proposal, self.now);
+        }
+
+        fn accept(&mut self) {
+            self.record(Answer::Accepted(Attempt::First(&self.tenant.clone())));
+        }
+
+        fn reject(&mut self) {
+            self.record(Answer::Unnamed(Attempt::First(&self.tenant.clone()), None));
+        }
+
+        fn block(&mut self, times: u32, class: Class, party: Party) {
+            for _ in 0..times {
+                self.record(Answer::Blocked(&Reply::new(550, None, "blocked"), class, party));
+            }
+        }
+
+        fn rate(&self) -> f64 {
+            self.tracker.limits().rate().unwrap().per_second_f64()
+        }
+
+        /// How long mail of `class` must wait.
+        fn pause(&self, class: Class) -> Seconds {
+            let stop = self.tracker.stop(class, self.now);
+            stop.map_or(0.0, |(_, wait)| wait.retry_after.as_secs_f64())
+        }
+    }
+
+    #[test]
+    fn a_block_is_probed_at_growing_intervals_and_ends_at_the_starting_rate() {
+        let mut sender = Sender::new();
+        (0..500).for_each(|_| sender.accept());
+        assert!(sender.rate() > 60.0);
+        sender.block(MIN_REFUSALS, Class::Bulk, Party::PROVIDER);
+        let probe = |_| {
+            let pause = sender.pause(Class::Bulk);
+            sender.now += pause;
+            sender.reject();
+            sender.block(1, Class::Bulk, Party::STRANGER);
+            pause.round()
+        };
+        let pauses: Vec<_> = (0..20).map(probe).collect();
+        assert!(pauses.is_sorted() && pauses[0] == 1.0 && pauses[19] == 600.0, "{pauses:?}");
+        sender.accept();
+        assert_eq!((sender.pause(Class::Bulk), sender.rate()), (0.0, 20.0));
+    }
+
+    #[test]
+    fn transactional_mail_is_paused_only_after_its_own_refusal() {
+        let mut sender = Sender::new();
+        sender.block(MIN_REFUSALS, Class::Bulk, Party::PROVIDER);
+        assert!(sender.pause(Class::Bulk) > 0.0 && sender.pause(Class::Transactional) == 0.0);
+        sender.now -= 0.5;
+        sender.block(1, Class::Transactional, Party::PROVIDER);
+        assert!(sender.pause(Class::Transactional) > 0.0);
+    }
+
+    #[test]
+    fn a_block_needs_several_parties_and_no_accepted_message() {
+        let domains = ["a.test", "b.test", "c.test", "d.test"].map(|name| name.parse().unwrap());
+        let mut sender = Sender::new();
+        sender.block(100, Class::Bulk, Party::STRANGER);
+        sender.block(100, Class::Bulk, Party::customer(&domains[0]));
+        for _ in 0..10 {
+            assert!(!sender.tracker.is_blocked());
+            sender.accept();
+            sender.block(MIN_REFUSALS - 1, Class::Bulk, Party::PROVIDER);
+        }
+        sender.accept();
+        for domain in &domains {
+            sender.block(3, Class::Bulk, Party::customer(domain));
+        }
+        assert!(sender.tracker.is_blocked());
+    }
+
+    #[test]
+    fn a_rate_does_not_grow_while_most_attempts_are_refused() {
+        let mut sender = Sender::new();
+        for _ in 0..500 {
+            sender.accept();
+            (0..2).for_each(|_| sender.reject());
+        }
+        assert_eq!(sender.rate(), 20.0);
+    }
+}

@@ -1,0 +1,180 @@
+//! The parts of tenants' mail that a provider limits or blocks: campaigns, sending domains and recipient domains.
+//!
+//! Their jobs wait here for a token of the scope, before they go to their site. So they occupy no connection, and
+//! delay no other mail. Only a few seconds' worth of jobs wait in memory. The others wait in the queue
+//! (ADR 90).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{Class, Job, Provider, Timestamp};
+use parking_lot::{Mutex, RwLock};
+use throttle::{Answer, Bottleneck, Limits, Mail, Scope, Throttle, Waiter};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// The longest that a job waits for a token at a time.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a scope is watched after its last refusal, or after its limit has ended.
+const WATCHED_FOR: Duration = Duration::from_secs(600);
+
+/// The scopes that have a limit, or whose mail was refused recently.
+pub(crate) struct TenantScopes {
+    throttle: Throttle,
+    watched: RwLock<HashMap<Scope, Arc<TenantScope>>>,
+    /// Notified when a refusal leaves a scope with a limit.
+    pub(crate) limit_found: Notify,
+}
+
+/// One part of a tenant's mail at one provider.
+pub(crate) struct TenantScope {
+    scope: Scope,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// Has one more reference for each job that waits for a token.
+    asking: Arc<()>,
+    watched_until: Instant,
+}
+
+/// The kinds of scopes, in the order in which a job gets their tokens. So a narrow scope that is paused keeps its jobs
+/// from taking the probes of a wider one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ScopeKind {
+    RecipientDomain,
+    Campaign,
+    SendingDomain,
+}
+
+impl ScopeKind {
+    const ALL: [Self; 3] = [Self::RecipientDomain, Self::Campaign, Self::SendingDomain];
+
+    /// The scope of this kind that `job` is in. `None` if it has no campaign or the null sender, and for notices.
+    pub(crate) fn of(self, provider: &Provider, job: &Job) -> Option<Scope> {
+        let campaign = &job.labels.campaign;
+        let mail = match self {
+            _ if job.tenant.is_operator() => return None,
+            Self::RecipientDomain => Mail::To(job.destination().clone()),
+            Self::Campaign if campaign.is_empty() => return None,
+            Self::Campaign => Mail::Campaign(campaign.clone()),
+            Self::SendingDomain => Mail::From(job.sender.as_ref()?.domain().clone()),
+        };
+        Some(Scope::Tenant { provider: provider.clone(), tenant: job.tenant.clone(), mail })
+    }
+}
+
+impl TenantScopes {
+    pub(super) fn new(throttle: Throttle) -> Self {
+        Self { throttle, watched: RwLock::default(), limit_found: Notify::new() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.watched.read().is_empty()
+    }
+
+    /// Starts to watch a scope, or goes on watching it.
+    pub(super) fn watch(&self, scope: Scope) {
+        let mut watched = self.watched.write();
+        let now = Instant::now();
+        let entry = watched.entry(scope).or_insert_with_key(|scope| {
+            let state = State { asking: Arc::default(), watched_until: now };
+            Arc::new(TenantScope { scope: scope.clone(), state: Mutex::new(state) })
+        });
+        entry.state.lock().watched_until = now + WATCHED_FOR;
+    }
+
+    /// Learns from a `refusal` that is about `scope`, of an attempt that began at `began`.
+    pub(crate) async fn record_refusal(&self, scope: Scope, refusal: Answer<'_>, began: Timestamp) {
+        self.watch(scope.clone());
+        self.throttle.record(scope.clone(), &Limits::of_tenant(), refusal, began).await;
+        if self.rate(&scope).is_some() {
+            self.limit_found.notify_one();
+        }
+    }
+
+    /// Passes any other `answer` for `job` to those of its scopes that are watched.
+    pub(crate) async fn record(
+        &self,
+        provider: &Provider,
+        job: &Job,
+        answer: Answer<'_>,
+        began: Timestamp,
+    ) {
+        for (_, watched) in self.watched(provider, job) {
+            self.throttle.record(watched.scope.clone(), &Limits::of_tenant(), answer, began).await;
+        }
+    }
+
+    /// The first scope of `job` that `provider` limits, behind the one that it has `passed`.
+    pub(crate) fn limited(
+        &self,
+        provider: &Provider,
+        job: &Job,
+        passed: Option<ScopeKind>,
+    ) -> Option<(ScopeKind, Arc<TenantScope>)> {
+        let mut watched = self.watched(provider, job).into_iter();
+        watched.find(|(kind, one)| Some(*kind) > passed && self.rate(&one.scope).is_some())
+    }
+
+    /// Whether `provider` blocks a scope of `job`.
+    pub(crate) fn is_blocked(&self, provider: &Provider, job: &Job) -> bool {
+        let mut watched = self.watched(provider, job).into_iter();
+        watched.any(|(_, one)| self.throttle.is_blocked(one.scope.clone()))
+    }
+
+    /// Waits for a token of `limited`. Returns `false` if that takes too long.
+    pub(crate) async fn token(&self, limited: &TenantScope, class: Class) -> bool {
+        let _asking = Arc::clone(&limited.state.lock().asking);
+        let limits = Limits::of_tenant();
+        let waiter: Arc<dyn Waiter> = Arc::new(OneJob(class));
+        let token = self.throttle.token(limited.scope.clone(), &limits, &waiter);
+        tokio::time::timeout(TOKEN_TIMEOUT, token).await.is_ok()
+    }
+
+    /// The scopes whose mail waits in this worker, each with its limit.
+    pub(crate) fn bottlenecks(&self) -> Vec<(Scope, Bottleneck)> {
+        let watched = self.watched.read();
+        let has_mail = |one: &&Arc<TenantScope>| Arc::strong_count(&one.state.lock().asking) > 1;
+        let bottleneck = |one: &Arc<TenantScope>| {
+            let rate = || self.rate(&one.scope).map(Bottleneck::LearnedRate);
+            let bottleneck = self.throttle.bottleneck(one.scope.clone()).or_else(rate)?;
+            Some((one.scope.clone(), bottleneck))
+        };
+        watched.values().filter(has_mail).filter_map(bottleneck).collect()
+    }
+
+    pub(super) fn remove_unused(&self) {
+        let is_used = |one: &TenantScope| one.state.lock().watched_until > Instant::now();
+        self.watched.write().retain(|_, one| is_used(one));
+    }
+
+    fn watched(&self, provider: &Provider, job: &Job) -> Vec<(ScopeKind, Arc<TenantScope>)> {
+        let watched = self.watched.read();
+        if watched.is_empty() {
+            return Vec::new();
+        }
+        let find =
+            |kind: ScopeKind| Some((kind, Arc::clone(watched.get(&kind.of(provider, job)?)?)));
+        ScopeKind::ALL.into_iter().filter_map(find).collect()
+    }
+
+    fn rate(&self, scope: &Scope) -> Option<f64> {
+        self.throttle.rate(scope.clone(), &Limits::of_tenant())
+    }
+}
+
+impl TenantScope {
+    pub(crate) fn scope(&self) -> &Scope {
+        &self.scope
+    }
+}
+
+struct OneJob(Class);
+
+impl Waiter for OneJob {
+    fn next_class(&self) -> Option<Class> {
+        Some(self.0)
+    }
+}

@@ -1,0 +1,74 @@
+//! A provider that blocks some mail gets only probes of it, from all workers together, and the operator sees why.
+//!
+//! The simulation of the scheduler checks other stages of the session, and that the mail leaves when the block ends.
+
+use std::time::Duration;
+
+use api::v1::{LearnedLimits, ListLimitsRequest, SubmitRequest};
+use mailsim::config::Tls;
+use tests::{Cluster, PATIENCE, Setup, eventually, letter, odd_provider, submit_all};
+use tokio::time::sleep;
+
+use crate::PROGRAM;
+
+const MESSAGES: usize = 300;
+/// Without a pause, the starting rate alone allows 100 attempts in this time.
+const WATCHED: Duration = Duration::from_secs(5);
+
+/// Two workers, and mail for a provider with these `manners`.
+async fn send_to(manners: &str) -> anyhow::Result<Cluster> {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().saying_anything();
+    let setup = setup.configured(|config| {
+        config.mailsim.providers = vec![odd_provider("strict", Tls::Off, manners)];
+    });
+    let cluster = setup.start_with(2).await?;
+    let letters = (0..MESSAGES).map(|number| SubmitRequest {
+        campaign: "spring".to_owned(),
+        ..letter(&format!("reader{number}@strict.example"))
+    });
+    submit_all(&cluster.api(0)?, letters, drop).await?;
+    Ok(cluster)
+}
+
+/// Waits for a block, checks that only probes follow, and returns the blocked scopes.
+async fn blocks(cluster: &Cluster) -> anyhow::Result<Vec<LearnedLimits>> {
+    let list = async || {
+        let listed = cluster.admin()?.limits().list_limits(ListLimitsRequest::default()).await?;
+        let blocks = listed.into_inner().learned.into_iter().filter(|row| row.is_blocked);
+        anyhow::Ok(blocks.collect::<Vec<_>>())
+    };
+    eventually("a block is listed", PATIENCE, async || Ok(list().await?.pop())).await?;
+    let before = cluster.ledger()?.len();
+    sleep(WATCHED).await;
+    let probes = cluster.ledger()?.len() - before;
+    assert!(before < MESSAGES / 3 && probes <= 20, "{before} attempts, and then {probes}");
+    list().await
+}
+
+#[tokio::test]
+async fn a_blocked_source_is_paused_until_the_operator_resets_it() -> anyhow::Result<()> {
+    let cluster = send_to("rcpt: say 550 5.7.1 Your IP address is on our block list").await?;
+    let blocks = blocks(&cluster).await?;
+    assert_eq!(blocks.iter().map(LearnedLimits::scope).collect::<Vec<_>>(), ["source default"]);
+    let listed = cluster.administer("limit list").await?;
+    assert!(listed.contains("blocked") && listed.contains("our block list"), "{listed}");
+
+    let before = cluster.ledger()?.len();
+    cluster.administer("limit reset all").await?;
+    // Ten more probes would take minutes.
+    eventually("the pause ends", PATIENCE, async || {
+        Ok((cluster.ledger()?.len() >= before + 10).then_some(()))
+    })
+    .await?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn failed_authentication_pauses_the_sending_domain_and_not_the_source() -> anyhow::Result<()>
+{
+    let cluster = send_to("dot: say 550 5.7.26 Unauthenticated mail is not accepted").await?;
+    let mut scopes: Vec<_> = blocks(&cluster).await?.iter().map(LearnedLimits::scope).collect();
+    scopes.sort();
+    assert_eq!(scopes, ["campaign spring of acme", "mail from acme.example of acme"]);
+    cluster.finish().await
+}
