@@ -6,16 +6,16 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{Address, Domain};
 
-/// The first 8 bytes of the SHA-256 of an address in lower case. Ten million of them fit into memory, and a token can
-/// contain one when a report names no address. Finding another address with the same key takes 2^64 attempts.
+/// The first 8 bytes of the SHA-256 of an address, with A to Z in lower case. Ten million of them fit into memory, and
+/// a token can contain one when a report names no address. Finding another address with the same key takes 2^64 attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecipientKey(u64);
 
 impl RecipientKey {
     /// The key of `address`. "Ann@" and "ann@" have the same key, because servers that distinguish them are very
-    /// rare.
+    /// rare. Only ASCII is folded: otherwise a bounce of "kate@" with the Kelvin sign for its "k" would suppress Kate.
     pub fn of(address: &Address) -> Self {
-        Self::hash(&address.to_string().to_lowercase())
+        Self::hash(&address.to_string().to_ascii_lowercase())
     }
 
     /// The key of all addresses at `domain`. No address has the same key, not even `*@domain`.
@@ -62,5 +62,11 @@ mod tests {
         assert_ne!(key("ann@b.example"), key("bob@b.example"));
         let ann = key("ann@b.example");
         assert_eq!(RecipientKey::from_bytes(ann.to_bytes()), ann);
+    }
+
+    #[test]
+    fn a_lookalike_has_another_key() {
+        assert_ne!(key("\u{212a}ate@b.example"), key("kate@b.example"));
+        assert_ne!(key("\u{212b}sa@b.example"), key("åsa@b.example"));
     }
 }
