@@ -66,7 +66,9 @@ pub use suppression::{
     SuppressionReason, SuppressionScope, SuppressionShard,
 };
 pub use tenant::{NameError, Tenant};
-pub use terminal::{escape_line, escape_lines, shell_flag, shell_operand, spreadsheet_cell};
+pub use terminal::{
+    escape_line, escape_lines, from_spreadsheet_cell, shell_flag, shell_operand, spreadsheet_cell,
+};
 pub use tlsa::Tlsa;
 pub use units::{ByteSize, Rate, UnitError, describe_rate, parse_duration, parse_nonzero_duration};
 

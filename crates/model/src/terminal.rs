@@ -68,7 +68,26 @@ fn is_unsafe(c: char) -> bool {
 /// spreadsheet from running one as a formula.
 pub fn spreadsheet_cell(text: &str) -> String {
     let text = escape_line(text);
-    if text.trim_start().starts_with(['=', '+', '-', '@']) { format!("'{text}") } else { text }
+    if needs_apostrophe(&text) { format!("'{text}") } else { text }
+}
+
+/// The text of a cell that [`spreadsheet_cell`] may have written. Control characters stay escaped.
+pub fn from_spreadsheet_cell(cell: &str) -> String {
+    let cell = cell.strip_prefix('\'').filter(|rest| needs_apostrophe(rest)).unwrap_or(cell);
+    let unescape = |part: &str| {
+        let (digits, rest) = part.split_at_checked(4)?;
+        let c = char::from_u32(u32::from_str_radix(digits, 16).ok()?)?;
+        (is_unsafe(c) && !c.is_control()).then(|| format!("{c}{rest}"))
+    };
+    let mut parts = cell.split("\\u");
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    text.extend(parts.map(|part| unescape(part).unwrap_or_else(|| format!("\\u{part}"))));
+    text
+}
+
+/// Whether `text` is a formula, or would be read back as one.
+fn needs_apostrophe(text: &str) -> bool {
+    text.trim_start_matches('\'').trim_start().starts_with(['=', '+', '-', '@'])
 }
 
 #[cfg(test)]
@@ -109,6 +128,22 @@ mod tests {
             let read = Command::new("sh").args(["-c", &script]).output().unwrap();
             let read = String::from_utf8(read.stdout).unwrap();
             assert_eq!(read, format!("<--campaign><{value}>"));
+        }
+    }
+
+    #[test]
+    fn a_cell_is_no_formula_and_is_read_back_as_it_was() {
+        for (text, cell) in [
+            ("=cmd@b.example", "'=cmd@b.example"),
+            ("+news", "'+news"),
+            ("'+news", "''+news"),
+            (" -1", "' -1"),
+            ("'tis", "'tis"),
+            ("a\u{202e}b", r"a\u202eb"),
+            (r"c:\users\u0041\u000a", r"c:\users\u0041\u000a"),
+        ] {
+            assert_eq!(spreadsheet_cell(text), cell);
+            assert_eq!(from_spreadsheet_cell(cell), text);
         }
     }
 

@@ -8,7 +8,6 @@ mod remove;
 mod standing;
 
 use std::collections::BTreeSet;
-use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -262,14 +261,7 @@ async fn export(client: &ApiClient, args: &ExportArgs) -> anyhow::Result<()> {
         }
         let named = page.iter().filter(|known| !known.recipient.is_empty());
         let lines = columns::write(named)?;
-        if lines.is_empty() {
-            Ok(())
-        } else if std::io::stdout().is_terminal() {
-            crate::print::print(lines.trim_end())
-        } else {
-            // An import must find the same addresses and lists in the file.
-            crate::print::print_unescaped(lines.trim_end())
-        }
+        if lines.is_empty() { Ok(()) } else { crate::print::print_unescaped(lines.trim_end()) }
     })
     .await
 }

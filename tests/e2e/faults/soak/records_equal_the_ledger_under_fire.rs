@@ -219,7 +219,7 @@ async fn compare_the_suppressions(cluster: &Cluster, truth: &Outcomes) -> anyhow
     let compared = eventually("the suppression list equals the ledger", PATIENCE, async || {
         let list = cluster.verbs()?.run(&["suppression", "export"]).await?.out;
         let addresses =
-            list.lines().filter_map(|line| line.split(',').find(|field| field.contains('@')));
+            list.lines().filter_map(|line| line.split('"').find(|field| field.contains('@')));
         listed = addresses.map(str::to_owned).collect();
         Ok((listed == truth.bounced).then_some(()))
     })

@@ -54,7 +54,7 @@ pub(super) fn print_csv(lines: impl Iterator<Item: AsRef<[String]>>) -> anyhow::
 }
 
 /// Quotes every text, so that a spreadsheet that splits at semicolons finds no new cell in it.
-fn csv(lines: impl Iterator<Item: AsRef<[String]>>) -> anyhow::Result<String> {
+pub(crate) fn csv(lines: impl Iterator<Item: AsRef<[String]>>) -> anyhow::Result<String> {
     let mut writer =
         csv::WriterBuilder::new().quote_style(csv::QuoteStyle::NonNumeric).from_writer(Vec::new());
     for line in lines {

@@ -1,12 +1,13 @@
 //! Finds the columns in the files of other sending services, and in our own.
 
-use anyhow::Context as _;
 use api::v1::{ImportedAddress, Suppression, SuppressionReason, SuppressionScope};
 use classify::{Classifier, Reason, Refusal};
 use csv::StringRecord;
+use model::from_spreadsheet_cell;
 
 use super::standing::{Standing, Statuses, status};
 use super::{dates, print};
+use crate::client::log::output::csv;
 
 /// The columns that `export` writes.
 pub(super) const HEADER: [&str; 7] =
@@ -14,20 +15,17 @@ pub(super) const HEADER: [&str; 7] =
 
 /// Suppressions as lines under [`HEADER`].
 pub(super) fn write<'a>(page: impl Iterator<Item = &'a Suppression>) -> anyhow::Result<String> {
-    let mut lines = csv::Writer::from_writer(Vec::new());
-    for known in page {
-        let scope = print::scope(known);
-        let reason = print::reason(known);
-        let since = print::at(&known.since);
-        let until = print::at(&known.expires_at);
-        let detail = &model::escape_line(&known.detail);
-        let email = &known.recipient;
-        let list = &known.list;
-        let line = [email, &scope, list, &reason, &since, &until, detail];
-        lines.write_record(line).context("write a line of CSV")?;
-    }
-    let lines = lines.into_inner().context("write CSV")?;
-    String::from_utf8(lines).context("write CSV")
+    csv(page.map(|known| {
+        [
+            known.recipient.clone(),
+            print::scope(known),
+            known.list.clone(),
+            print::reason(known),
+            print::at(&known.since),
+            print::at(&known.expires_at),
+            known.detail.clone(),
+        ]
+    }))
 }
 
 /// The names that a column has in the files of SendGrid, Amazon SES, Mailgun, Postmark and `export`, in lower case, without punctuation. If a file has
@@ -219,12 +217,12 @@ impl Columns {
                 "the scope {scope:?} is not known; write all, bulk or list"
             ));
         };
-        let note = self.words(line).replace(char::is_control, " ");
+        let note = from_spreadsheet_cell(self.words(line)).replace(char::is_control, " ");
         let address = ImportedAddress {
             line: 0,
-            recipient: unguarded(field(Some(self.address))).to_owned(),
+            recipient: from_spreadsheet_cell(field(Some(self.address))),
             scope: scope.into(),
-            list: field(self.list).to_owned(),
+            list: from_spreadsheet_cell(field(self.list)),
             reason: reason.into(),
             note: note.chars().take(200).collect(),
             since: since.clone().unwrap_or_default(),
@@ -259,11 +257,6 @@ fn date(text: &str) -> Result<Option<prost_types::Timestamp>, String> {
 pub(super) fn field(line: &StringRecord, column: Option<usize>) -> &str {
     let field = column.and_then(|column| line.get(column));
     field.unwrap_or_default().trim()
-}
-
-/// `cell` without the apostrophe that the console's export puts before what a spreadsheet would take for a formula.
-fn unguarded(cell: &str) -> &str {
-    cell.strip_prefix('\'').filter(|rest| rest.starts_with(['=', '+', '-', '@'])).unwrap_or(cell)
 }
 
 /// A word as it is compared: "Email Address", "email_address" and "EmailAddress" are one.

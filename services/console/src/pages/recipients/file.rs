@@ -6,7 +6,7 @@ use api::v1::{
     SuppressionReason, SuppressionScope,
 };
 use csv::StringRecord;
-use model::Timestamp;
+use model::{Timestamp, from_spreadsheet_cell};
 use tonic::Status;
 
 use crate::download::{self, Lines, OpenedBy, utc};
@@ -115,27 +115,23 @@ fn address(record: &StringRecord, places: [Option<usize>; 7]) -> Result<Imported
         return Err("a quotation mark is not closed on this line".into());
     }
     let [recipient, scope, list, reason, since, until, note] = places.map(|place| {
-        let cell = place.and_then(|place| record.get(place)).unwrap_or_default();
-        // The export has put the apostrophe there.
-        cell.strip_prefix('\'')
-            .filter(|rest| rest.starts_with(['=', '+', '-', '@']))
-            .unwrap_or(cell)
+        from_spreadsheet_cell(place.and_then(|place| record.get(place)).unwrap_or_default())
     });
     let constant = |prefix: &str, name: &str| match name {
         "" => format!("{prefix}_UNSPECIFIED"),
         name => format!("{prefix}_{}", name.to_uppercase().replace([' ', '-'], "_")),
     };
-    let scope = SuppressionScope::from_str_name(&constant("SUPPRESSION_SCOPE", scope));
-    let reason = SuppressionReason::from_str_name(&constant("SUPPRESSION_REASON", reason));
+    let scope = SuppressionScope::from_str_name(&constant("SUPPRESSION_SCOPE", &scope));
+    let reason = SuppressionReason::from_str_name(&constant("SUPPRESSION_REASON", &reason));
     Ok(ImportedAddress {
         line: 0,
-        recipient: recipient.into(),
+        recipient,
         scope: scope.ok_or("the scope must be all, bulk or list")?.into(),
-        list: list.into(),
+        list,
         reason: reason.ok_or("the reason must be manual, unsubscribe, complaint, hard_bounce or repeated_soft_bounces")?.into(),
         note: note.chars().take(MAX_NOTE_CHARS).collect(),
-        since: time(since)?,
-        expires_at: time(until)?,
+        since: time(&since)?,
+        expires_at: time(&until)?,
     })
 }
 

@@ -75,19 +75,20 @@ fn the_files_of_other_services_are_read() {
 #[test]
 fn exports_can_be_imported() {
     let known = Suppression {
-        recipient: "a@b.example".into(),
+        recipient: "=a@b.example".into(),
         scope: SuppressionScope::List.into(),
-        list: "news, weekly".into(),
+        list: "+news, weekly".into(),
         reason: SuppressionReason::Unsubscribe.into(),
         since: Some(api::timestamp_to_wire("2026-01-31T12:00:00Z".parse().unwrap())),
         expires_at: Some(api::timestamp_to_wire("2027-01-31T12:00:00Z".parse().unwrap())),
-        detail: "said \"no\"".into(),
+        detail: "@said \"no\"".into(),
         ..Suppression::default()
     };
     let line = write([&known].into_iter()).unwrap();
     let mut lines = csv::ReaderBuilder::new();
     let lines = lines.has_headers(false).from_reader(line.as_bytes());
     let line = lines.into_records().next().unwrap().unwrap();
+    assert!(line.iter().all(|cell| !cell.starts_with(['=', '+', '@'])), "{line:?}");
     let columns = Columns::under(&StringRecord::from(HEADER.to_vec()), None).unwrap();
     let Line::Suppress(read, problem) = columns.read(&line, None, &Classifier::builtin()) else {
         panic!("{line:?} is not imported");
