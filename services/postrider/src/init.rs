@@ -29,6 +29,9 @@ pub(crate) use self::plan::ADMIN_KEY;
 use self::plan::Place;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+const CONFIG_DIR: &str = "/etc/postrider";
+const DATA_DIR: &str = "/var/lib/postrider";
+const BACKUP_DIR: &str = "/var/backups/postrider";
 
 /// Flags of `init`.
 #[derive(Debug, Args)]
@@ -148,15 +151,15 @@ struct Ports {
 #[command(next_help_heading = "Directories")]
 struct Directories {
     /// The directory for the configuration and the secrets.
-    #[arg(long, value_name = "DIR", default_value = "/etc/postrider")]
+    #[arg(long, value_name = "DIR", default_value = CONFIG_DIR)]
     config_dir: PathBuf,
 
     /// The directory for queued mail, and the data of Redis and PostgreSQL.
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/postrider")]
+    #[arg(long, value_name = "DIR", default_value = DATA_DIR)]
     data_dir: PathBuf,
 
     /// The directory for the daily backups.
-    #[arg(long, value_name = "DIR", default_value = "/var/backups/postrider")]
+    #[arg(long, value_name = "DIR", default_value = BACKUP_DIR)]
     backup_dir: PathBuf,
 }
 

@@ -43,6 +43,10 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_enum, value_name = "PART")]
     pub(crate) only: Option<Part>,
 
+    /// Let the backup write in this directory, besides the default ones of `init`. Can be repeated.
+    #[arg(long, value_name = "DIR")]
+    allow: Vec<PathBuf>,
+
     #[command(flatten)]
     units: Units,
 }
@@ -63,7 +67,7 @@ pub(crate) async fn onto_machine(args: &RestoreArgs) -> anyhow::Result<ExitCode>
     if config_file.exists() {
         check_secret(&Config::load(Some(config_file))?, &header)?;
     }
-    match rebuild::run(config_file, &files, &args.units)? {
+    match rebuild::run(config_file, &files, &args.units, &args.allow)? {
         Rebuilt::Running(config) => {
             fill(&config, open(&args.file)?, None).await?;
             print("Then start Postrider: sudo systemctl enable --now postrider")?;

@@ -66,7 +66,7 @@ impl Machine {
             ("192.0.2.10", "127.0.0.1".to_owned()),
             ("/etc/postrider/", format!("{dir}/etc/")),
             ("postrider init", init),
-            ("postrider restore", format!("postrider restore {units}")),
+            ("postrider restore", format!("postrider restore {units} --allow {dir}")),
             ("postrider backup", format!("postrider backup {config}")),
             ("postrider doctor", format!("postrider doctor {config} --to gmail.example")),
             ("curl ", curl),
