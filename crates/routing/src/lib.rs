@@ -36,6 +36,7 @@ mod query_limit;
 mod system;
 
 mod records;
+pub mod spf;
 
 pub use dane::TlsaRecords;
 pub use dialable::{Dialable, NotDialable, is_private};
@@ -46,7 +47,7 @@ pub use mta_sts::fuzz_sts_policy;
 pub use mta_sts::{InvalidStsPolicy, StsMode, StsPolicy, StsRecord, registered_domain};
 pub use provider::{ProviderError, ProviderRule, Providers, is_own_domain};
 pub use query_limit::on_behalf_of;
-pub use records::{Answer, Records};
+pub use records::{Answer, Records, Resolve};
 pub use route::{Exchanger, Route, Site};
 pub use routing::{Routing, StartError};
 pub use settings::Settings;

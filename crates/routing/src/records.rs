@@ -83,3 +83,39 @@ impl Records {
         }
     }
 }
+
+/// The lookups of [`Records`] that checks of senders need. Tests answer them from memory.
+pub trait Resolve: Sync {
+    /// The TXT records of a name.
+    fn txt(&self, name: &str) -> impl Future<Output = Answer<String>> + Send;
+    /// The mail exchangers of a name.
+    fn mx(&self, name: &str) -> impl Future<Output = Answer<(u16, String)>> + Send;
+    /// The IPv4 addresses of a host.
+    fn ipv4(&self, host: &str) -> impl Future<Output = Answer<IpAddr>> + Send;
+    /// The IPv6 addresses of a host.
+    fn ipv6(&self, host: &str) -> impl Future<Output = Answer<IpAddr>> + Send;
+    /// The names of an address in reverse DNS.
+    fn names(&self, address: IpAddr) -> impl Future<Output = Answer<String>> + Send;
+}
+
+impl Resolve for Records {
+    async fn txt(&self, name: &str) -> Answer<String> {
+        Self::txt(self, name).await
+    }
+
+    async fn mx(&self, name: &str) -> Answer<(u16, String)> {
+        Self::mx(self, name).await
+    }
+
+    async fn ipv4(&self, host: &str) -> Answer<IpAddr> {
+        Self::ipv4(self, host).await
+    }
+
+    async fn ipv6(&self, host: &str) -> Answer<IpAddr> {
+        Self::ipv6(self, host).await
+    }
+
+    async fn names(&self, address: IpAddr) -> Answer<String> {
+        Self::names(self, address).await
+    }
+}

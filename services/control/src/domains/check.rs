@@ -9,46 +9,8 @@ pub(crate) mod spf;
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
-
 use api::v1::{DnsRecord, RecordPurpose, RecordStatus};
-use routing::{Answer, Records};
-
-/// The DNS lookups that the checks need.
-pub(crate) trait Dns: Sync {
-    /// The TXT records of a name.
-    fn txt(&self, name: &str) -> impl Future<Output = Answer<String>> + Send;
-    /// The mail exchangers of a name.
-    fn mx(&self, name: &str) -> impl Future<Output = Answer<(u16, String)>> + Send;
-    /// The IPv4 addresses of a host.
-    fn ipv4(&self, host: &str) -> impl Future<Output = Answer<IpAddr>> + Send;
-    /// The IPv6 addresses of a host.
-    fn ipv6(&self, host: &str) -> impl Future<Output = Answer<IpAddr>> + Send;
-    /// The names of an address in reverse DNS.
-    fn names(&self, address: IpAddr) -> impl Future<Output = Answer<String>> + Send;
-}
-
-impl Dns for Records {
-    async fn txt(&self, name: &str) -> Answer<String> {
-        Self::txt(self, name).await
-    }
-
-    async fn mx(&self, name: &str) -> Answer<(u16, String)> {
-        Self::mx(self, name).await
-    }
-
-    async fn ipv4(&self, host: &str) -> Answer<IpAddr> {
-        Self::ipv4(self, host).await
-    }
-
-    async fn ipv6(&self, host: &str) -> Answer<IpAddr> {
-        Self::ipv6(self, host).await
-    }
-
-    async fn names(&self, address: IpAddr) -> Answer<String> {
-        Self::names(self, address).await
-    }
-}
+use routing::{Answer, Resolve};
 
 /// Follows the advice to replace a record of the return path, which another service may still need.
 const OTHER_LABEL: &str = "if another service uses this name, leave it and choose another with: postrider domain set-return-path";
@@ -96,7 +58,7 @@ impl Finding {
 }
 
 /// Checks `record` of `domain`, and fills in the result. Skips the records of retired keys.
-pub(crate) async fn check(dns: &impl Dns, domain: &str, record: DnsRecord) -> DnsRecord {
+pub(crate) async fn check(dns: &impl Resolve, domain: &str, record: DnsRecord) -> DnsRecord {
     if record.remove_after.is_some() {
         return record;
     }
@@ -115,7 +77,7 @@ pub(crate) async fn check(dns: &impl Dns, domain: &str, record: DnsRecord) -> Dn
 }
 
 /// The SPF record of `domain` itself, if it is broken. Postrider does not need it, but other mail of the domain may.
-pub(crate) async fn warning(dns: &impl Dns, domain: &str) -> Option<DnsRecord> {
+pub(crate) async fn warning(dns: &impl Resolve, domain: &str) -> Option<DnsRecord> {
     let finding = spf::check_own(dns, domain).await?;
     Some(finding.about(DnsRecord {
         purpose: RecordPurpose::Spf.into(),
@@ -128,7 +90,7 @@ pub(crate) async fn warning(dns: &impl Dns, domain: &str) -> Option<DnsRecord> {
 /// The finding for a missing record. Many DNS providers append the domain to a name, so this also
 /// looks at the doubled name. It compares the value there, because a wildcard answers for that name
 /// too.
-async fn missing(dns: &impl Dns, domain: &str, name: &str, expected: &str) -> Finding {
+async fn missing(dns: &impl Resolve, domain: &str, name: &str, expected: &str) -> Finding {
     let doubled = format!("{name}.{domain}");
     let is_text = match dns.txt(&doubled).await {
         Answer::Found(texts) => texts.iter().any(|text| text == expected),

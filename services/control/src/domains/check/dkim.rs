@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use routing::Answer;
 
-use super::{Dns, Finding, missing};
+use super::{Finding, Resolve, missing};
 
 /// The maximum length of a string in a TXT record. Some DNS providers truncate longer texts.
 const STRING_LIMIT: usize = 255;
@@ -13,7 +13,7 @@ const RSA_HEADER_LEN: usize = 32;
 /// The SubjectPublicKeyInfo prefix of an Ed25519 key, in base64.
 const ED25519_HEADER: &str = "MCowBQYDK2VwAyEA";
 
-pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &str) -> Finding {
+pub(super) async fn check(dns: &impl Resolve, domain: &str, name: &str, expected: &str) -> Finding {
     let found = match dns.txt(name).await {
         Answer::Found(found) => found,
         Answer::Missing => return missing(dns, domain, name, expected).await,

@@ -3,12 +3,12 @@
 use routing::Answer;
 
 use super::dkim::tag;
-use super::{Dns, Finding, missing};
+use super::{Finding, Resolve, missing};
 
 /// The valid values of `p=`.
 const ACTIONS: [&str; 3] = ["none", "quarantine", "reject"];
 
-pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &str) -> Finding {
+pub(super) async fn check(dns: &impl Resolve, domain: &str, name: &str, expected: &str) -> Finding {
     let found = match dns.txt(name).await {
         Answer::Found(found) => found,
         Answer::Missing => return inherited(dns, domain, name, expected).await,
@@ -72,7 +72,7 @@ fn without_reports(policy: &str, expected: &str) -> Option<String> {
 }
 
 /// Checks the policy of the nearest parent domain, which applies if a domain has none.
-async fn inherited(dns: &impl Dns, domain: &str, name: &str, expected: &str) -> Finding {
+async fn inherited(dns: &impl Resolve, domain: &str, name: &str, expected: &str) -> Finding {
     let mut above = domain;
     while let Some((_, rest)) = above.split_once('.').filter(|(_, rest)| rest.contains('.')) {
         above = rest;

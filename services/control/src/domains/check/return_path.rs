@@ -2,9 +2,9 @@
 
 use routing::Answer;
 
-use super::{Dns, Finding, OTHER_LABEL, missing};
+use super::{Finding, OTHER_LABEL, Resolve, missing};
 
-pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &str) -> Finding {
+pub(super) async fn check(dns: &impl Resolve, domain: &str, name: &str, expected: &str) -> Finding {
     let host = expected.split(' ').next_back().unwrap_or_default();
     let found = match dns.mx(name).await {
         Answer::Found(found) => found,

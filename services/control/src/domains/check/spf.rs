@@ -3,18 +3,14 @@
 //! These addresses are the ones that the operator's record (`domains.spf_include`) lists. Any record that lets them
 //! pass is right, whether or not it includes the operator's.
 
-mod receiver;
-mod syntax;
-
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use routing::Answer;
+use routing::spf::{Receiver, SpfError, ignored_term, is_spf};
 use tokio::time::timeout;
 
-use self::receiver::{Receiver, SpfError};
-use self::syntax::{ignored_term, is_spf};
-use super::{Dns, Finding, OTHER_LABEL, missing};
+use super::{Finding, OTHER_LABEL, Resolve, missing};
 
 /// Receivers give up after this time (RFC 7208 section 4.6.4).
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -24,7 +20,7 @@ const MAX_ADDRESSES: usize = 256;
 const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// Checks the record of the return path `name`. `expected` includes the operator's record.
-pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &str) -> Finding {
+pub(super) async fn check(dns: &impl Resolve, domain: &str, name: &str, expected: &str) -> Finding {
     let Some(found) = published(dns, name).await else {
         return Finding::unknown();
     };
@@ -43,7 +39,7 @@ pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &s
 }
 
 /// Checks the record of `domain` itself. Returns a finding only if receivers treat it as an error.
-pub(super) async fn check_own(dns: &impl Dns, domain: &str) -> Option<Finding> {
+pub(super) async fn check_own(dns: &impl Resolve, domain: &str) -> Option<Finding> {
     let found = published(dns, domain).await.filter(|found| !found.is_empty())?;
     let result = timeout(TIMEOUT, Receiver::new(dns).passes(domain, STRANGER)).await;
     let Ok(Err(SpfError::Permanent(problem))) = result else {
@@ -69,7 +65,7 @@ pub(crate) async fn passes(
 }
 
 /// The SPF records at `name`. `None` if DNS does not answer.
-async fn published(dns: &impl Dns, name: &str) -> Option<Vec<String>> {
+async fn published(dns: &impl Resolve, name: &str) -> Option<Vec<String>> {
     match dns.txt(name).await {
         Answer::Found(texts) => Some(texts.into_iter().filter(|text| is_spf(text)).collect()),
         Answer::Missing => Some(Vec::new()),
@@ -78,7 +74,7 @@ async fn published(dns: &impl Dns, name: &str) -> Option<Vec<String>> {
 }
 
 async fn judge(
-    dns: &impl Dns,
+    dns: &impl Resolve,
     name: &str,
     operators: &str,
     found: Vec<String>,
@@ -111,7 +107,7 @@ async fn judge(
 }
 
 /// The addresses that the operator's record lets pass; of each network the first and the last. Never empty.
-async fn sending_addresses<D: Dns>(
+async fn sending_addresses<D: Resolve>(
     receiver: &mut Receiver<'_, D>,
     operators: &str,
 ) -> Result<Vec<IpAddr>, SpfError> {

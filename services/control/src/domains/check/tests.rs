@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use api::v1::{DnsRecord, RecordPurpose, RecordStatus};
 use routing::Answer;
 
-use super::{Dns, check};
+use super::{Resolve, check};
 
 /// A fake DNS zone: texts, mail exchangers as "10 host", addresses, and reverse names.
 struct Zone(HashMap<&'static str, Vec<String>>);
@@ -36,7 +36,7 @@ impl Zone {
     }
 }
 
-impl Dns for Zone {
+impl Resolve for Zone {
     async fn txt(&self, name: &str) -> Answer<String> {
         self.find(name, |text| Some(text.to_owned()))
     }

@@ -3,6 +3,8 @@
 //! mail-auth parses the terms and expands the macros. Its own evaluation is too lenient for a check: it ignores second
 //! records and void lookups, and it does not say why a record is an error.
 
+mod syntax;
+
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
@@ -10,10 +12,10 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 use mail_auth::spf::{Macro, Mechanism, Qualifier, Spf, Variables};
-use routing::Answer;
 
-use super::super::Dns;
-use super::syntax::{is_dns_name, is_spf, parse};
+pub use self::syntax::{ignored_term, is_spf};
+use self::syntax::{is_dns_name, parse};
+use crate::{Answer, Resolve};
 
 /// The limit for terms that query DNS, and for the hosts of one `mx` or `ptr` (RFC 7208 section 4.6.4).
 const MAX_LOOKUPS: usize = 10;
@@ -22,7 +24,7 @@ const MAX_VOID_LOOKUPS: usize = 2;
 
 /// The reason why an evaluation has no result.
 #[derive(Debug)]
-pub(super) enum SpfError {
+pub enum SpfError {
     /// "permerror", with the cause and the remedy.
     Permanent(String),
     /// "temperror": DNS did not answer.
@@ -30,7 +32,7 @@ pub(super) enum SpfError {
 }
 
 /// Evaluates records for any number of clients, and remembers what DNS has answered.
-pub(super) struct Receiver<'a, D> {
+pub struct Receiver<'a, D> {
     dns: &'a D,
     texts: HashMap<String, Vec<String>>,
     exchangers: HashMap<String, Vec<(u16, String)>>,
@@ -49,8 +51,9 @@ struct Evaluation<'a> {
     void_lookups: usize,
 }
 
-impl<'a, D: Dns> Receiver<'a, D> {
-    pub(super) fn new(dns: &'a D) -> Self {
+impl<'a, D: Resolve> Receiver<'a, D> {
+    /// A receiver that knows no records yet.
+    pub fn new(dns: &'a D) -> Self {
         Self {
             dns,
             texts: HashMap::new(),
@@ -62,13 +65,13 @@ impl<'a, D: Dns> Receiver<'a, D> {
     }
 
     /// Whether the result is "pass" for mail from `client` whose envelope sender is in the domain `sender`.
-    pub(super) async fn passes(&mut self, sender: &str, client: IpAddr) -> Result<bool, SpfError> {
+    pub async fn passes(&mut self, sender: &str, client: IpAddr) -> Result<bool, SpfError> {
         let mut evaluation = Evaluation { sender, client, lookups: 0, void_lookups: 0 };
         self.check_host(&mut evaluation, sender).await
     }
 
     /// The first and the last address of every network that the evaluations so far have met.
-    pub(super) fn take_listed(&mut self) -> BTreeSet<IpAddr> {
+    pub fn take_listed(&mut self) -> BTreeSet<IpAddr> {
         std::mem::take(&mut self.listed)
     }
 

@@ -13,7 +13,7 @@ const MECHANISMS: [&str; 8] = ["all", "include", "a", "mx", "ptr", "ip4", "ip6",
 const MODIFIERS: [&str; 2] = ["redirect", "exp"];
 
 /// Whether receivers take `text` for an SPF record.
-pub(super) fn is_spf(text: &str) -> bool {
+pub fn is_spf(text: &str) -> bool {
     let version = text.split(' ').next().unwrap_or_default();
     version.eq_ignore_ascii_case(VERSION)
 }
@@ -29,7 +29,7 @@ pub(super) fn parse(record: &str) -> Result<Spf, String> {
 }
 
 /// The remedy for a mechanism with an equals sign. Receivers ignore it as an unknown modifier (RFC 7208 section 6).
-pub(super) fn ignored_term(record: &str) -> Option<String> {
+pub fn ignored_term(record: &str) -> Option<String> {
     let is_ignored =
         |term: &Term<'_>| term.is_unknown_modifier() && MECHANISMS.contains(&term.name.as_str());
     let text = terms(record).find(is_ignored)?.text;
