@@ -159,6 +159,16 @@ fn new_names_do_not_help() {
 }
 
 #[test]
+fn campaigns_that_have_ended_take_no_blame_for_new_ones() {
+    let mut sender = Sender::new();
+    for name in ["a", "b", "c"] {
+        sender.now += Duration::from_secs(2 * 86_400);
+        sender.send((Bulk, name), 100, 30).found();
+    }
+    assert_eq!(sender.found(), ["bulk a", "bulk b", "bulk c"]);
+}
+
+#[test]
 fn transactional_mail_has_a_line_twice_as_high() {
     let mut sender = Sender::new();
     sender.send((Transactional, ""), 99, 100);

@@ -4,10 +4,12 @@
 //! on. The class is blamed if no campaign explains its results, or if too many do.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use model::{Class, Selection, Tenant, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::cohort::elapsed;
 use super::window::{admit, count_in};
 use super::{Action, Counts, Policy, Window};
 use crate::{Line, Standing};
@@ -16,6 +18,8 @@ use crate::{Line, Standing};
 const MIN_MESSAGES: u64 = 100;
 /// How many campaigns of a class can take the blame. Otherwise each new name would buy another try.
 const MAX_BLAMED: usize = 2;
+/// A campaign that has sent nothing for so long has ended, and no longer counts towards [`MAX_BLAMED`].
+const CAMPAIGN_END: Duration = Duration::from_secs(24 * 3600);
 /// The most campaigns of a class, and the most From domains, that have results of their own.
 const MAX_CAMPAIGNS: usize = 50;
 const MAX_DOMAINS: usize = 100;
@@ -227,7 +231,9 @@ impl ClassResults {
         let above: Vec<_> = others
             .filter_map(|campaign| Some((campaign.judge(terms, min_messages)?, campaign)))
             .collect();
-        let is_explained = !above.is_empty() && blamed.len() + above.len() <= MAX_BLAMED;
+        let running =
+            blamed.iter().filter(|it| elapsed(it.window.last(), terms.now) < CAMPAIGN_END);
+        let is_explained = !above.is_empty() && running.count() + above.len() <= MAX_BLAMED;
         let has_changed = of_class.is_some() || !above.is_empty();
         if is_explained {
             self.rest.window = Window::since(terms.now);
