@@ -292,8 +292,10 @@ fn complaints_are_a_share_of_the_mail_that_can_cause_them() {
         sender.count(mail, sender.now, &Counts::of(Delivered, 1, "google"));
     }
     let sent_at = sender.send(mail, 1000, 0).now;
-    sender.report(mail, sent_at, Complaint, 15);
-    assert_eq!(sender.found(), ["bulk"], "1.5 % at Yahoo, 0.15 % of all");
+    sender.report(mail, sent_at, Complaint, 19);
+    assert_eq!(sender.found(), [""; 0], "a handful is a share of all mail");
+    sender.report(mail, sent_at, Complaint, 1);
+    assert_eq!(sender.found(), ["bulk"], "2 % at Yahoo, 0.2 % of all");
 }
 
 #[test]

@@ -10,6 +10,9 @@ use crate::{Line, Standing};
 
 /// The providers whose rules for bulk senders are checked.
 const STRICT_PROVIDERS: [&str; 4] = ["google", "yahoo", "outlook", "microsoft365"];
+/// Fewer complaints are judged as a share of all deliveries. If most readers are at Gmail, which reports none, a
+/// handful of the others would look like a high rate.
+const HANDFUL: u64 = 20;
 
 /// What a server or a recipient has said about a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,6 +107,13 @@ impl Counts {
             },
             what: "recipients have complained",
         }
+    }
+
+    /// The share that the guard judges, for this number of the complaints.
+    pub(super) fn judged_complaints(&self, events: u64) -> Share {
+        let share = self.complaint_share();
+        let messages = if events < HANDFUL { self.delivered } else { share.messages };
+        Share { events, messages, ..share }
     }
 }
 

@@ -124,7 +124,7 @@ impl Policy {
     pub(super) fn shares(&self, class: Class, counts: &Counts) -> [(Share, f64); 2] {
         [
             (counts.dead_share(), self.dead_address_line(class)),
-            (counts.complaint_share(), self.complaint_percent * factor(class)),
+            (counts.judged_complaints(counts.complaints), self.complaint_percent * factor(class)),
         ]
     }
 }
