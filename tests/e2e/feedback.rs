@@ -7,7 +7,7 @@ mod a_reader_unsubscribes_with_one_click;
 mod a_suppressed_address_gets_no_mail;
 mod a_suppressed_recipient_is_dropped;
 pub(crate) mod bounces_and_complaints_become_events;
-mod dmarc_reports_are_summed_up;
+pub(crate) mod dmarc_reports_are_summed_up;
 mod listings_are_noticed;
 mod only_a_bad_backlog_is_held;
 mod senders_learn_of_failures;

@@ -61,6 +61,7 @@ pub fn hide_erased(
         hop: whole.hop,
         is_dead_address: whole.is_dead_address,
         report_id: whole.report_id,
+        is_authenticated: whole.is_authenticated,
         at_submission: whole.at_submission,
         suspended_by: whole.suspended_by,
         from_domain: whole.from_domain,

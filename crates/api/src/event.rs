@@ -140,6 +140,8 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
         recipient_key: RecipientKey::of(&event.recipient).to_bytes().to_vec().into(),
         report_id: String::new(),
         delivered_at: None,
+        reporter: String::new(),
+        is_authenticated: false,
         sender: event.sender.as_ref().map(ToString::to_string).unwrap_or_default(),
         traceparent: event.traceparent.clone(),
         from_domain: event.from_domain.as_ref().map(ToString::to_string).unwrap_or_default(),

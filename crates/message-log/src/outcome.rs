@@ -95,8 +95,10 @@ pub struct Outcome {
     pub(crate) bounce_class: String,
     /// The [`rank`] of the event that named the provider and the source.
     pub(crate) hop_rank: i32,
-    pub(crate) provider: String,
-    pub(crate) source: String,
+    /// The provider that got the mail. Empty if there was no connection.
+    pub provider: String,
+    /// The source that sent it.
+    pub source: String,
     /// Whether the recipient complained.
     pub complained: bool,
     /// Whether the recipient unsubscribed.

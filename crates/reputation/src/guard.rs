@@ -14,6 +14,7 @@ mod readers;
 mod repeats;
 mod tenant;
 mod trial;
+mod unauthenticated;
 mod window;
 
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::Class::{self, Bulk, Transactional};
 use model::{Tenant, Timestamp};
 use reputation::guard::Outcome::{
-    self, Complaint, DeadAddress, Deferred, Delivered, LateDeadAddress,
+    self, Complaint, DeadAddress, Deferred, Delivered, LateDeadAddress, UnauthenticatedComplaint,
 };
 use reputation::guard::{Action, Counts, GuardRecord, Mail, Policy, Repeats, TenantResults};
 
@@ -296,6 +296,26 @@ fn complaints_are_a_share_of_the_mail_that_can_cause_them() {
     assert_eq!(sender.found(), [""; 0], "a handful is a share of all mail");
     sender.report(mail, sent_at, Complaint, 1);
     assert_eq!(sender.found(), ["bulk"], "2 % at Yahoo, 0.2 % of all");
+}
+
+#[test]
+fn unauthenticated_complaints_only_warn_and_prevent_no_pause() {
+    for campaign in ["", "spring"] {
+        let mut sender = Sender::new();
+        let mail = (Bulk, campaign);
+        let sent_at = sender.send(mail, 800, 0).now;
+        sender.report(mail, sent_at, UnauthenticatedComplaint, 400);
+        sender.results.note_reporter(Bulk, "fbl@b.example", "yahoo");
+        assert_eq!(sender.found(), ["bulk"]);
+        let (_, warning) = sender.results.findings(&sender.tenant).remove(0);
+        assert!(!warning.is_pause && warning.is_carried_out, "{warning:?}");
+        assert!(warning.reason.contains("fbl@b.example, about mail to yahoo"), "{warning:?}");
+
+        sender.report(mail, sent_at, Complaint, 10);
+        assert_eq!(sender.found(), [format!("bulk {campaign}").trim()]);
+        let (_, pause) = sender.results.findings(&sender.tenant).remove(0);
+        assert!(pause.is_pause && pause.reason.starts_with("10 of 800"), "{pause:?}");
+    }
 }
 
 #[test]

@@ -20,6 +20,8 @@ const MAX_SIGNATURES: usize = 3;
 pub struct Claim {
     /// The only address in From.
     pub author: Address,
+    /// The text of each To field.
+    pub to: Vec<String>,
     /// Where the body begins. Only the body is proven: anybody can add header fields to a signed message.
     pub body_offset: usize,
     /// Those that cover From and the whole body, by the author's domain, or one above or below it.
@@ -44,11 +46,17 @@ impl Claim {
         // This leaves out signatures with `l=`, which cover only a part of the body.
         let mut parsed = AuthenticatedMessage::parse(message)?;
         let is_from = |name: &[u8]| name.trim_ascii().eq_ignore_ascii_case(b"from");
-        let fields = parsed.headers.iter().filter(|(name, _)| is_from(name));
-        let author: Address = match (fields.count(), &parsed.from[..]) {
-            (1, [author]) => author.parse().ok()?,
+        let fields = Vec::from_iter(parsed.headers.iter().filter(|(name, _)| is_from(name)));
+        // mail-auth puts the address into Unicode's lower case, in which the Kelvin sign is a "k".
+        let has_kelvin =
+            |value: &[u8]| memchr::memmem::find(value, "\u{212a}".as_bytes()).is_some();
+        let author: Address = match (&fields[..], &parsed.from[..]) {
+            ([(_, value)], [author]) if !has_kelvin(value) => author.parse().ok()?,
             _ => return None,
         };
+        let to =
+            parsed.headers.iter().filter(|(name, _)| name.trim_ascii().eq_ignore_ascii_case(b"to"));
+        let to = to.map(|(_, value)| String::from_utf8_lossy(value).into_owned()).collect();
         let body_offset = usize::try_from(parsed.body_offset).ok()?;
         let fields = std::mem::take(&mut parsed.dkim_headers).into_iter();
         let signatures = fields.filter_map(|field| {
@@ -56,7 +64,7 @@ impl Claim {
             Signature::of(&parsed, author.domain())
         });
         let signatures = signatures.take(MAX_SIGNATURES).collect();
-        Some(Self { author, body_offset, signatures })
+        Some(Self { author, to, body_offset, signatures })
     }
 }
 
@@ -111,6 +119,13 @@ mod tests {
         let mail = MAIL.as_bytes();
         let field = signer.sign(&Plan::of(b"", mail), b"", mail).unwrap();
         String::from_utf8(field).unwrap() + MAIL
+    }
+
+    #[test]
+    fn a_lookalike_is_not_taken_for_the_author() {
+        assert!(Claim::of(b"From: feedback@mail.example\r\n\r\nspam\r\n").is_some());
+        let lookalike = "From: feedbac\u{212a}@mail.example\r\n\r\nspam\r\n";
+        assert!(Claim::of(lookalike.as_bytes()).is_none());
     }
 
     #[test]

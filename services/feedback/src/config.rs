@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::{Address, parse_duration};
+use model::{Address, Provider, parse_duration};
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,13 @@ const DMARC_REPORTERS: [&str; 5] = [
     "dmarc_support@corp.mail.ru",
 ];
 
+/// The feedback loops that are always trusted: the provider, and the From address of its reports.
+const COMPLAINT_REPORTERS: [(&str, &str); 3] = [
+    ("yahoo", "feedback@arf.mail.yahoo.com"),
+    ("outlook", "staff@hotmail.com"),
+    ("comcast", "feedbackloop@comcastfbl.senderscore.net"),
+];
+
 /// The section `[feedback]` as it is written.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -36,6 +43,9 @@ pub struct RawConfig {
     pub listen: String,
     /// Addresses that you registered for the feedback loops of mailbox providers: "fbl@bounces.mail.example.com".
     pub feedback_loops: Vec<String>,
+    /// Feedback loops whose complaints can pause mail, besides those of Yahoo, Outlook.com and Comcast. Their reports must
+    /// pass DKIM or SPF.
+    pub complaint_reporters: Vec<RawComplaintReporter>,
     /// The From addresses whose DMARC reports are trusted, if their domain has signed the mail. Other reports are marked, and
     /// do not decide whether `p=reject` is safe.
     pub dmarc_reporters: Vec<String>,
@@ -68,11 +78,22 @@ pub struct RawConfig {
     pub drain_deadline: String,
 }
 
+/// The sender of a provider's complaints, as it is written.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RawComplaintReporter {
+    /// The provider whose recipients it reports about, as events name it: "fastmail".
+    pub provider: String,
+    /// The From address of its reports.
+    pub address: String,
+}
+
 impl Default for RawConfig {
     fn default() -> Self {
         Self {
             listen: DEFAULT_LISTEN.into(),
             feedback_loops: Vec::new(),
+            complaint_reporters: Vec::new(),
             dmarc_reporters: DMARC_REPORTERS.map(String::from).into(),
             max_age: "60d".into(),
             former_secret_files: Vec::new(),
@@ -95,6 +116,8 @@ pub struct Config {
     pub listen: SocketAddr,
     /// The addresses of feedback loops.
     pub feedback_loops: Vec<Address>,
+    /// The trusted authors of complaints, each for one provider. Includes the built-in ones.
+    pub complaint_reporters: Vec<(Provider, Address)>,
     /// The trusted authors of DMARC reports.
     pub dmarc_reporters: Vec<Address>,
     /// The maximum age of a message whose reports still count.
@@ -134,6 +157,7 @@ impl TryFrom<RawConfig> for Config {
             );
         }
         let feedback_loops = faults.parse_all("feedback_loops", &raw.feedback_loops);
+        let complaint_reporters = complaint_reporters(&mut faults, &raw.complaint_reporters);
         let dmarc_reporters = faults.parse_all("dmarc_reporters", &raw.dmarc_reporters);
         let blocklists = blocklists(&mut faults, raw.blocklists);
         let worker_sources = worker_sources(&mut faults, &raw.worker_sources);
@@ -169,6 +193,7 @@ impl TryFrom<RawConfig> for Config {
             Some(Self {
                 listen: listen?,
                 feedback_loops,
+                complaint_reporters,
                 dmarc_reporters,
                 max_age: max_age?,
                 former_secret_files: raw.former_secret_files,
@@ -184,6 +209,23 @@ impl TryFrom<RawConfig> for Config {
         };
         faults.finish(config())
     }
+}
+
+/// Validates `feedback.complaint_reporters`, and adds the built-in ones.
+fn complaint_reporters(
+    faults: &mut Faults,
+    raw: &[RawComplaintReporter],
+) -> Vec<(Provider, Address)> {
+    let configured = raw.iter().map(|raw| (raw.provider.as_str(), raw.address.as_str()));
+    let all = configured.chain(COMPLAINT_REPORTERS).enumerate();
+    let reporters = all.filter_map(|(index, (provider, address))| {
+        let key = |field: &str| format!("complaint_reporters[{index}].{field}");
+        if provider.is_empty() {
+            faults.add(&key("provider"), "must name a provider, such as \"fastmail\"");
+        }
+        Some((Provider::new(provider), faults.parse(&key("address"), address)?))
+    });
+    reporters.collect()
 }
 
 /// Whether `url` is safe in a header field, with a token appended (RFC 8058 section 3.1).
@@ -203,6 +245,7 @@ mod tests {
         let raw = RawConfig {
             listen: "25".into(),
             feedback_loops: vec!["fbl".into()],
+            complaint_reporters: vec![RawComplaintReporter::default()],
             max_age: "1d".into(),
             unsubscribe_url: "http://mail.example.com/u".into(),
             unsubscribe_listen: "80".into(),
@@ -216,6 +259,8 @@ mod tests {
         for key in [
             "listen",
             "feedback_loops[0]",
+            "complaint_reporters[0].provider",
+            "complaint_reporters[0].address",
             "max_age",
             "unsubscribe_url",
             "unsubscribe_listen",

@@ -12,6 +12,7 @@ use classify::{Classifier, Fault};
 use model::{Address, BounceClass, EventKind, RecipientKey, Reply};
 use reports::{Action, Complaint, Kind, Recipient};
 use routing::Providers;
+use signing::Claim;
 use tokens::{Purpose, Token};
 
 use self::found_tokens::Candidates;
@@ -91,6 +92,30 @@ impl Judge {
             (_, Kind::AutomaticReply(_)) => Conclusion::Nothing("an automatic reply"),
             (_, Kind::Unread(why)) => Conclusion::Unread(why.reason()),
         }
+    }
+
+    /// Whether the author of `report` has written it about another message than that of `token`. A signature covers no
+    /// envelope, so one signed report can be sent on to many return paths.
+    pub(crate) fn is_replayed(
+        &self,
+        report: &internal::Report,
+        claim: &Claim,
+        token: Token,
+    ) -> bool {
+        let at = report.received_at.as_ref().and_then(api::timestamp_from_wire).unwrap_or_default();
+        let mut read = reports::read(&report.content);
+        read.subject.clear();
+        let body =
+            Candidates::new(&read, report.content.get(claim.body_offset..).unwrap_or_default());
+        let check = |text: &str| {
+            let check = |purpose| self.addressees.check(text, purpose, at).ok();
+            check(Purpose::HeaderField).or_else(|| check(Purpose::ReturnPath))
+        };
+        if let Some(named) = body.tokens().find_map(check) {
+            return named != token;
+        }
+        let recipient = report.recipient.to_ascii_lowercase();
+        claim.to.iter().any(|field| !field.to_ascii_lowercase().contains(&recipient))
     }
 
     /// An unsubscribe request. The report contains the link, or returns the message that had it.

@@ -6,6 +6,7 @@
 pub(crate) mod failures;
 mod recipient;
 pub(crate) mod repeats;
+pub(crate) mod reporters;
 mod trace;
 
 use std::sync::Arc;
@@ -15,18 +16,22 @@ use api::internal;
 use api::v1;
 use futures_util::{FutureExt as _, StreamExt as _};
 use message_log::{MessageLog, State};
-use model::{Clock, JobId, MessageId, Tenant, Timestamp};
+use model::{Clock, EventKind, JobId, MessageId, RecipientKey, Tenant, Timestamp};
 use prost::Message as _;
 use queue::{EventRecorder, PulledReport, QueueError, Reports};
 use redis_state::{History, HistoryError};
+use routing::Records;
 use runtime::Tasks;
+use signing::Claim;
 use telemetry::Traces;
+use tokens::Token;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use self::failures::FailureNotes;
 use self::recipient::address_in;
 use self::repeats::{Novelty, Repeats};
+use self::reporters::Reporters;
 use crate::judge::{Conclusion, Finding, Judge};
 use crate::metrics::Tally;
 use crate::tenants::Tenants;
@@ -50,6 +55,7 @@ pub(crate) struct Reader {
     pub(crate) judge: Judge,
     pub(crate) tenants: Arc<Tenants>,
     pub(crate) repeats: Repeats,
+    pub(crate) reporters: Reporters<Records>,
     pub(crate) tally: Tally,
     pub(crate) history: History,
     pub(crate) log: Option<MessageLog>,
@@ -151,10 +157,13 @@ impl Reader {
         }
         let known = self.look_up(&tenant, found.token.job(), received_at).await;
         let kind = found.kind;
-        let content = report.content.clone();
-        let event = event(&tenant, known, found, report);
+        let token = found.token;
+        let mut event = event(&tenant, known, found, &report);
+        if kind == EventKind::Complained {
+            self.add_reporter(&mut event, &report, token).await;
+        }
         tracing::debug!(event = event.id, report = event.report_id, "report read");
-        self.failures.note(&event, &content).await?;
+        self.failures.note(&event, &report.content).await?;
         let stored = self.events.record(event.encode_to_vec()).await?;
         stored.await.map_err(|_| QueueError::NotKnown)?;
         // Count only now, because a report whose event was not stored is read again.
@@ -164,6 +173,22 @@ impl Reader {
         }
         trace::record(&self.traces, &event, self.clock.now());
         Ok(())
+    }
+
+    /// Adds to the event of a complaint who has sent its report, and whether that is proven.
+    async fn add_reporter(&self, event: &mut v1::Event, report: &internal::Report, token: Token) {
+        let Some(mut claim) = Claim::of(&report.content) else {
+            return;
+        };
+        if self.judge.is_replayed(report, &claim, token) {
+            claim.signatures.clear();
+        }
+        let provider = event.hop.as_ref().map_or("", |hop| &hop.provider);
+        event.is_authenticated = self.reporters.authenticate(report, &claim, provider).await;
+        // The guard's warnings name the reporter, and an erasure does not reach them.
+        if RecipientKey::of(&claim.author) != token.recipient() {
+            event.reporter = claim.author.to_string();
+        }
     }
 
     /// An earlier event of the job, for the fields that the token lacks: address, subject, campaign,
@@ -237,6 +262,11 @@ pub(crate) async fn logged_events(
         events.extend((row.outcome.state >= State::Delivered).then(|| v1::Event {
             kind: v1::EventKind::Delivered.into(),
             occurred_at: Some(api::timestamp_to_wire(row.outcome.state_at)),
+            hop: Some(v1::Hop {
+                provider: row.outcome.provider.clone(),
+                source: row.outcome.source.clone(),
+                ..v1::Hop::default()
+            }),
             ..whole(None)
         }));
         Some(events)
@@ -259,7 +289,7 @@ fn event(
     tenant: &Tenant,
     known: Option<v1::Event>,
     found: Finding,
-    report: internal::Report,
+    report: &internal::Report,
 ) -> v1::Event {
     let job = found.token.job();
     let unknown = || v1::Event {
@@ -294,7 +324,9 @@ fn event(
         suspended_by: String::new(),
         is_dead_address: found.is_dead_address,
         recipient_key: found.token.recipient().to_bytes().to_vec().into(),
-        report_id: report.id,
+        report_id: report.id.clone(),
+        reporter: String::new(),
+        is_authenticated: false,
         list,
         ..known.unwrap_or_else(unknown)
     }

@@ -35,6 +35,7 @@ use crate::metrics::{Tally, dropped_connections};
 use crate::reader::Reader;
 use crate::reader::failures::FailureNotes;
 use crate::reader::repeats::Repeats;
+use crate::reader::reporters::Reporters;
 use crate::sources::Sources;
 use crate::tenants::Tenants;
 use crate::unsubscribe;
@@ -137,7 +138,7 @@ impl Feedback {
             reports: deps.queue.reports(),
             clock: Arc::clone(&deps.clock),
         });
-        let reader = reader(&deps, addressees, Arc::clone(&tenants), &background)?;
+        let reader = reader(&config, &deps, addressees, Arc::clone(&tenants), &background)?;
         let sources = Arc::new(sources(&config, &deps, &tenants)?);
         check_blocklists(&config, &deps, Arc::clone(&sources), blocklists, &background).await?;
         let smtp = Listener {
@@ -257,6 +258,7 @@ async fn check_blocklists(
 
 /// Creates the reader of reports. Its events are recorded in `background`.
 fn reader(
+    config: &Config,
     deps: &Deps,
     addressees: Arc<Addressees>,
     tenants: Arc<Tenants>,
@@ -271,6 +273,10 @@ fn reader(
             addressees,
             classifier: Classifier::builtin(),
             providers: Providers::with(vec![]).context("read the built-in provider rules")?,
+        },
+        reporters: Reporters {
+            trusted: config.complaint_reporters.clone(),
+            dns: Records::new(deps.dns_servers.clone()).context("prepare DNS")?,
         },
         tenants,
         tally: Tally::new(&deps.metrics),

@@ -3,7 +3,7 @@
 //! | name | answer |
 //! |---|---|
 //! | a provider's domain, or any name below it | its MX records, or a null MX; nothing of another type |
-//! | a provider's mail exchanger | its A and AAAA records, or the name it is an alias of; the next line of `answers` each time |
+//! | a provider's mail exchanger | its A and AAAA records, or the name it is an alias of; the next line of `answers` each time. An SPF record that lets this machine send |
 //! | `spf.postrider.example` | an SPF record that lets this machine send |
 //! | `bounces.postrider.example` | this machine, which receives bounces and complaints |
 //! | a name in `zone_file` | its records |
@@ -70,6 +70,7 @@ impl Host {
         let asked = match kind {
             RecordType::A => &self.asked[0],
             RecordType::AAAA => &self.asked[1],
+            RecordType::TXT => return vec![spf()],
             _ => return vec![],
         };
         let turn = asked.fetch_add(1, Ordering::Relaxed);
@@ -86,6 +87,10 @@ impl Host {
             None => vec![],
         }
     }
+}
+
+fn spf() -> RData {
+    RData::TXT(TXT::new(vec![SENDERS_SPF.to_owned()]))
 }
 
 fn alias(host: &Domain) -> Option<RData> {
@@ -159,7 +164,6 @@ impl Zone {
 
     fn look_up_own(&self, name: &str, kind: RecordType) -> Known {
         if name == SENDERS {
-            let spf = || RData::TXT(TXT::new(vec![SENDERS_SPF.to_owned()]));
             let records = (kind == RecordType::TXT).then(spf);
             return Known::Records(records.into_iter().collect());
         }

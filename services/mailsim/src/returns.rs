@@ -112,7 +112,11 @@ async fn send(
     let report = returned.report().replace('\n', "\r\n");
     let chunks = [report.as_bytes()];
     let content = Content::new(&chunks).context("write the report")?;
-    let envelope = Envelope::new(None, returned.to.clone(), content.facts());
+    // A complaint passes SPF, as those of a feedback loop do.
+    let is_complaint = matches!(returned.behaviour, Behaviour::Complaint);
+    let sender =
+        is_complaint.then(|| format!("complaints@{}", returned.host).parse()).transpose()?;
+    let envelope = Envelope::new(sender, returned.to.clone(), content.facts());
     let transaction = Transaction { envelope: &envelope, content: &content };
     let outcome = session.send(&transaction, None, &|| true).await?;
     session.quit().await;

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use api::v1::warm_ups_client::WarmUpsClient;
 use api::v1::{ListWarmUpsRequest, SubmitRequest, WarmUpProgress};
 use delivery::config::{RawProvider, RawProviderLimits};
+use feedback::config::RawComplaintReporter;
 use mailsim::ledger::Outcome;
 use model::{Clock as _, SystemClock};
 use tests::{
@@ -163,7 +164,12 @@ async fn warm_sources_take_the_rest_and_small_providers_share_a_cap() -> anyhow:
 #[tokio::test]
 async fn complaints_step_back_at_one_provider_and_count_once() -> anyhow::Result<()> {
     let file = r#"warm_ups = [{ source = "default", schedule = [12, 24, 600], first_stage = 3 }]"#;
-    let mut cluster = start(setup(), file, &["worker-1"]).await?;
+    let setup = setup().configured(|config| {
+        let address = "complaints@mx1.yahoo.example".into();
+        config.feedback.complaint_reporters =
+            vec![RawComplaintReporter { provider: "yahoo".into(), address }];
+    });
+    let mut cluster = start(setup, file, &["worker-1"]).await?;
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
     cluster.another_ingest().await?;

@@ -189,7 +189,7 @@ async fn an_existing_policy_is_kept(cluster: &mut Cluster, address: &str) -> any
 }
 
 /// Publishes a DKIM key of `name`.
-fn signer(cluster: &mut Cluster, name: &str) -> anyhow::Result<Signer> {
+pub(crate) fn signer(cluster: &mut Cluster, name: &str) -> anyhow::Result<Signer> {
     let sealer = Sealer::new(&STANDARD.encode([7; 32]))?;
     let now = Timestamp::UNIX_EPOCH;
     let key = NewKey::generate(DkimAlgorithm::Ed25519).context("no key")?;
@@ -203,7 +203,7 @@ fn signer(cluster: &mut Cluster, name: &str) -> anyhow::Result<Signer> {
     Ok(Signer::open(&domain, Some(&sealer))?)
 }
 
-fn signed(signer: &Signer, mail: &str) -> anyhow::Result<String> {
+pub(crate) fn signed(signer: &Signer, mail: &str) -> anyhow::Result<String> {
     let field = signer.sign(&Plan::of(b"", mail.as_bytes()), b"", mail.as_bytes())?;
     Ok(String::from_utf8(field)? + mail)
 }

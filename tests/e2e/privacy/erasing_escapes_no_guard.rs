@@ -1,28 +1,39 @@
 //! A tenant erases its recipients after sending. Their complaints still count against the campaign, and pause it.
+//! Only those that their provider has signed count.
 
 use anyhow::ensure;
 use api::v1::{GetReputationRequest, SubmitRequest};
-use tests::{Http, PATIENCE, bulk, eventually, submit_all};
+use feedback::config::RawComplaintReporter;
+use tests::{Http, PATIENCE, bulk, eventually, limited, submit_all};
 
 use super::{create_key, setup, wait_for};
 use crate::feedback::bounces_and_complaints_become_events::Server;
+use crate::feedback::dmarc_reports_are_summed_up::{signed, signer};
 use crate::webhooks::start_events;
 
 const READERS: usize = 120;
-const COMPLAINTS: usize = 20;
+const FORGERIES: usize = 15;
+const COMPLAINTS: usize = FORGERIES + 5;
 const COMPLAINT: &str = "From: complaints@gmail.example\r\nSubject: Complaint\r\n\
     Content-Type: multipart/report; report-type=feedback-report; boundary=x\r\n\r\n\
     --x\r\nContent-Type: text/plain\r\n\r\nSpam.\r\n\
     --x\r\nContent-Type: message/feedback-report\r\n\r\nFeedback-Type: abuse\r\nUser-Agent: x/1\r\nVersion: 1\r\n\r\n\
-    --x\r\nContent-Type: text/rfc822-headers\r\n\r\nFrom: orders@acme.example\r\nSubject: Your receipt\r\n\r\n--x--";
+    --x\r\nContent-Type: text/rfc822-headers\r\n\r\nReturn-Path: <SENDER>\r\nSubject: Your receipt\r\n\r\n--x--\r\n";
 
 #[tokio::test]
 async fn erasing_escapes_no_guard() -> anyhow::Result<()> {
     let setup =
         setup().allowing("mail paused by the guard").allowing("mail is above a line of the guard");
+    let setup = setup.configured(|config| {
+        let address = "complaints@gmail.example".into();
+        config.feedback.complaint_reporters =
+            vec![RawComplaintReporter { provider: "gmail".into(), address }];
+        config.delivery.providers = vec![limited("gmail", 1000)];
+    });
     let mut cluster = setup.start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
+    let gmail = signer(&mut cluster, "gmail.example")?;
     start_events(&mut cluster, "events").await?;
     cluster.logged("ingest", "guard leading").await?;
     let key = create_key(&cluster, "legal --tenant acme --scope read --scope erase").await?;
@@ -52,8 +63,18 @@ async fn erasing_escapes_no_guard() -> anyhow::Result<()> {
     let erased = cluster.verbs_with(&key)?.run(&erase).await?;
     ensure!(erased.code == Some(0), "{erased:?}");
     let mut server = Server::connect(&mut cluster).await?;
-    for entry in &annoyed {
-        server.send(&entry.sender, COMPLAINT).await?;
+    let complaint = |sender| signed(&gmail, &COMPLAINT.replace("SENDER", sender));
+    let (forged, real) = annoyed.split_at(FORGERIES);
+    let replayed = complaint(&real[0].sender)?;
+    for entry in forged {
+        server.send(&entry.sender, replayed.trim_end()).await?;
+    }
+    let is_warned = |it: &serde_json::Value| {
+        it.to_string().contains("from complaints@gmail.example, about mail to gmail")
+    };
+    wait_for(&http, "/v1/reputation", is_warned).await?;
+    for entry in real {
+        server.send(&entry.sender, complaint(&entry.sender)?.trim_end()).await?;
     }
 
     let finding =
@@ -64,6 +85,7 @@ async fn erasing_escapes_no_guard() -> anyhow::Result<()> {
             Ok(tenant.findings.pop().filter(|finding| is_counted && finding.is_paused))
         })
         .await?;
+    ensure!(finding.reason.starts_with("5 of 120 "), "{finding:?}");
     assert_eq!(finding.selection.unwrap_or_default().campaign, "spring");
     cluster.finish().await
 }

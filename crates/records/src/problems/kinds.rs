@@ -255,7 +255,7 @@ kinds! {
         "The mail waits until it is resumed or expires.",
         "If the list is bad, cancel the mail. Otherwise the operator can resume it.");
     GUARD_WARNS = warning("guard_warns", 0,
-        "Mail has too many dead addresses or complaints, and the guard's policy only warns.",
+        "Mail has too many dead addresses or complaints, and the guard only warns: by its policy, or because the complaints are not authenticated.",
         "The mail is still sent, but providers may soon refuse it.",
         "Remove old and bought addresses, and protect sign-up forms from bots. `postrider reputation` has the figures.");
     DOMAIN_DEGRADED = warning("domain_degraded", 0,

@@ -29,8 +29,10 @@ pub enum Outcome {
     DeadAddress,
     /// It was accepted, and came back because its address does not exist.
     LateDeadAddress,
-    /// Its recipient reported it as spam.
+    /// Its recipient reported it as spam, says a feedback loop of the provider.
     Complaint,
+    /// Somebody else says so. Any recipient can write such a report, for any number of addresses.
+    UnauthenticatedComplaint,
 }
 
 /// Numbers of messages.
@@ -61,6 +63,9 @@ pub struct Counts {
     /// Reported as spam at a provider that should report nothing.
     #[serde(skip_serializing_if = "is_zero")]
     pub unexpected_complaints: u64,
+    /// Reported as spam by somebody else than a feedback loop of the provider.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub unauthenticated_complaints: u64,
 }
 
 impl Counts {
@@ -71,7 +76,8 @@ impl Counts {
         };
         let is_delivered = matches!(outcome, Delivered | DeliveredWithoutTls);
         let is_plain = outcome == DeliveredWithoutTls;
-        let is_complaint = outcome == Complaint;
+        let is_unauthenticated = outcome == Outcome::UnauthenticatedComplaint;
+        let is_complaint = outcome == Complaint || is_unauthenticated;
         let is_silent = Provider::WITHOUT_FEEDBACK.contains(&provider);
         Self {
             tried: (is_delivered || matches!(outcome, Refused | DeadAddress)).into(),
@@ -83,6 +89,7 @@ impl Counts {
             dead_addresses: matches!(outcome, DeadAddress | LateDeadAddress).into(),
             complaints: is_complaint.into(),
             unexpected_complaints: (is_complaint && is_silent).into(),
+            unauthenticated_complaints: is_unauthenticated.into(),
         }
     }
 
@@ -128,6 +135,7 @@ impl AddAssign<&Self> for Counts {
         self.dead_addresses += other.dead_addresses;
         self.complaints += other.complaints;
         self.unexpected_complaints += other.unexpected_complaints;
+        self.unauthenticated_complaints += other.unauthenticated_complaints;
     }
 }
 

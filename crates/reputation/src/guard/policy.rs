@@ -120,11 +120,17 @@ impl Policy {
         self.dead_address_percent * factor(class)
     }
 
-    /// Each share of `counts`, with its line in per cent.
+    /// The line for complaints, in per cent.
+    pub(super) fn complaint_line(&self, class: Class) -> f64 {
+        self.complaint_percent * factor(class)
+    }
+
+    /// Each share of `counts` that can pause mail, with its line in per cent.
     pub(super) fn shares(&self, class: Class, counts: &Counts) -> [(Share, f64); 2] {
+        let authenticated = counts.complaints.saturating_sub(counts.unauthenticated_complaints);
         [
             (counts.dead_share(), self.dead_address_line(class)),
-            (counts.judged_complaints(counts.complaints), self.complaint_percent * factor(class)),
+            (counts.judged_complaints(authenticated), self.complaint_line(class)),
         ]
     }
 }

@@ -10,12 +10,13 @@ use model::{Class, Selection, Tenant, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::cohort::elapsed;
+use super::unauthenticated::Unauthenticated;
 use super::window::{admit, count_in};
 use super::{Action, Counts, Policy, Window};
 use crate::{Line, Standing};
 
 /// Fewer messages are not judged. Somebody who tries a few dead addresses must not cause a finding.
-const MIN_MESSAGES: u64 = 100;
+pub(super) const MIN_MESSAGES: u64 = 100;
 /// How many campaigns of a class can take the blame. Otherwise each new name would buy another try.
 const MAX_BLAMED: usize = 2;
 /// A campaign that has sent nothing for so long has ended, and no longer counts towards [`MAX_BLAMED`].
@@ -67,6 +68,8 @@ struct ClassResults {
     /// All mail of the class, except for campaigns with a finding.
     rest: Judged,
     campaigns: BTreeMap<String, Judged>,
+    #[serde(default)]
+    unauthenticated: Unauthenticated,
 }
 
 /// Mail that is judged together.
@@ -102,6 +105,14 @@ impl TenantResults {
         }
     }
 
+    /// Notes who has sent an unauthenticated complaint about mail of `class`, so that a warning can name them.
+    pub fn note_reporter(&mut self, class: Class, reporter: &str, provider: &str) {
+        let reporter =
+            if reporter.is_empty() { "the recipient or an unknown address" } else { reporter };
+        self.class_mut(class).unauthenticated.origin =
+            format!("{reporter}, about mail to {provider}");
+    }
+
     /// Makes and ends findings, and returns whether any has changed. A pause ends when its mail is no longer suspended,
     /// and that mail is then counted anew.
     pub fn review(
@@ -119,6 +130,7 @@ impl TenantResults {
                 |campaign: Option<&str>| is_suspended(&selection(tenant, class, campaign));
             has_changed |= results.end_findings(terms, is_suspended);
             has_changed |= results.make_findings(terms);
+            has_changed |= results.review_unauthenticated(terms);
         }
         has_changed
     }
@@ -135,15 +147,19 @@ impl TenantResults {
                     findings.push((selection(tenant, class, campaign), finding.clone()));
                 }
             }
+            let warning = results.unauthenticated.warning.clone();
+            findings.extend(warning.map(|warning| (selection(tenant, class, None), warning)));
         }
         findings
     }
 
     /// Notes that the suspensions and events of all findings are stored.
     pub fn mark_carried_out(&mut self) {
-        for ClassResults { rest, campaigns } in [&mut self.transactional, &mut self.bulk] {
-            let all = campaigns.values_mut().chain([rest]);
-            for finding in all.filter_map(|judged| judged.finding.as_mut()) {
+        for ClassResults { rest, campaigns, unauthenticated } in
+            [&mut self.transactional, &mut self.bulk]
+        {
+            let all = campaigns.values_mut().chain([rest]).map(|judged| &mut judged.finding);
+            for finding in all.chain([&mut unauthenticated.warning]).flatten() {
                 finding.is_carried_out = true;
             }
         }
@@ -245,6 +261,14 @@ impl ClassResults {
             campaign.finding = Some(finding);
         }
         has_changed
+    }
+
+    /// A class has one finding at most, and this warning gives way to the other.
+    fn review_unauthenticated(&mut self, Terms { policy, class, now }: Terms<'_>) -> bool {
+        if policy.action == Action::Off || self.rest.finding.is_some() {
+            return self.unauthenticated.warning.take().is_some();
+        }
+        self.unauthenticated.review(&self.rest.window, policy, class, now)
     }
 }
 

@@ -10,7 +10,8 @@ pub(super) fn outcome(event: &Event) -> Option<Outcome> {
     Some(match event.kind() {
         EventKind::Delivered if has_tls => Outcome::Delivered,
         EventKind::Delivered => Outcome::DeliveredWithoutTls,
-        EventKind::Complained => Outcome::Complaint,
+        EventKind::Complained if event.is_authenticated => Outcome::Complaint,
+        EventKind::Complained => Outcome::UnauthenticatedComplaint,
         _ if !event.report_id.is_empty() => {
             return event.is_dead_address.then_some(Outcome::LateDeadAddress);
         }
@@ -36,5 +37,21 @@ pub(super) fn for_warm_up(event: &Event) -> Option<reputation::Outcome> {
         Outcome::DeadAddress => DeadAddress,
         Outcome::LateDeadAddress => LateDeadAddress,
         Outcome::Complaint => Complaint,
+        Outcome::UnauthenticatedComplaint => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_authenticated_complaint_counts_against_mail() {
+        let forged = Event { kind: EventKind::Complained.into(), ..Event::default() };
+        assert_eq!(outcome(&forged), Some(Outcome::UnauthenticatedComplaint));
+        assert_eq!(for_warm_up(&forged), None);
+        let real = Event { is_authenticated: true, ..forged };
+        assert_eq!(outcome(&real), Some(Outcome::Complaint));
+        assert_eq!(for_warm_up(&real), Some(reputation::Outcome::Complaint));
+    }
 }

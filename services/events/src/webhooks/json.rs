@@ -89,7 +89,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
         traceparent, at_submission, suppression_reason, from_domain, message, webhook,
         audit, is_erased,
         engagement, problem,
-        delivered_at, suspended_by,
+        delivered_at, suspended_by, reporter, is_authenticated,
     } = event;
     let kind = named!(EventKind, "EVENT_KIND_", *kind);
     let class = named!(Class, "CLASS_", *class);
@@ -107,7 +107,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
     object.object("message", message.as_ref(), write_message);
     object.object("reply", reply.as_ref(), write_reply);
     object.object("hop", hop.as_ref(), write_hop);
-    fields!(object: is_erased, suspended_by);
+    fields!(object: is_erased, suspended_by, reporter, is_authenticated);
     object.object("audit", audit.as_ref(), write_audit);
     object.object("engagement", engagement.as_ref(), write_engagement);
     object.object("problem", problem.as_deref(), write_problem);

@@ -247,3 +247,26 @@ fn other_mail_is_no_report() {
         "From: ann@b.example\nSubject: Away\nAuto-Submitted: auto-replied\n\nBack on Monday.\n";
     assert_eq!(judged(&return_path(), away), "nothing: an automatic reply");
 }
+
+#[test]
+fn a_report_about_another_message_is_a_replay() {
+    let own = token();
+    let mint = |token: Token| token.mint(Purpose::HeaderField, &Keys::new(&[1; 32], &[]));
+    let about = |token| complaint("abuse", &format!("X-Postrider-Token: {}", mint(token)));
+    let redacted = complaint("abuse", "X-Other: 1");
+    for (content, expected) in [
+        (format!("To: alias@shop.example\n{}", about(own)), false),
+        (format!("Subject: {}\n{}", mint(own), about(token())), true),
+        (format!("To: <{FBL}>\n{redacted}"), false),
+        (format!("To: <{FBL}>\nTo: fbl@evil.example\n{redacted}"), true),
+    ] {
+        let report = internal::Report {
+            received_at: Some(api::timestamp_to_wire(now())),
+            recipient: FBL.to_owned(),
+            content: content.replace('\n', "\r\n").into(),
+            ..internal::Report::default()
+        };
+        let claim = Claim::of(&report.content).unwrap();
+        assert_eq!(judge().is_replayed(&report, &claim, own), expected, "{content}");
+    }
+}

@@ -48,7 +48,8 @@ impl Session {
         // Spammers read addresses from DNS, too. Only what may be a report is kept for a person.
         if error != ReportError::NoReport {
             let unread_reason = format!("a DMARC report that was not counted: {error}");
-            let report = internal::Report { unread_reason, ..self.report(address, start) };
+            let report =
+                internal::Report { unread_reason, ..self.report(&envelope, address, start) };
             let kept = self.inbox.reports.keep_unread(
                 &report.id,
                 Some(self.client),
@@ -72,13 +73,13 @@ impl Session {
                 continue;
             }
             addressees.push(addressee);
-            let report = self.report(&recipient.address, content.clone());
+            let report = self.report(envelope, &recipient.address, content.clone());
             self.inbox.store(&report).await?;
         }
         Ok(())
     }
 
-    fn report(&self, recipient: &Address, content: Bytes) -> internal::Report {
+    fn report(&self, envelope: &Envelope, recipient: &Address, content: Bytes) -> internal::Report {
         let recipient = recipient.to_string();
         internal::Report {
             id: MessageId::derived(&[recipient.as_bytes(), &content]).to_string(),
@@ -87,6 +88,7 @@ impl Session {
             client: self.client.to_string(),
             content,
             unread_reason: String::new(),
+            sender: envelope.sender.address.as_ref().map(ToString::to_string).unwrap_or_default(),
         }
     }
 }

@@ -10,6 +10,9 @@ use crate::follow::outcome::outcome;
 pub(super) struct Counted<'a> {
     pub(super) mail: Mail<'a>,
     pub(super) counts: Counts,
+    pub(super) provider: &'a str,
+    /// Who has sent the report, if it is a complaint.
+    pub(super) reporter: &'a str,
     /// When the message was accepted, or else the time of the event.
     pub(super) began_at: Timestamp,
 }
@@ -34,6 +37,8 @@ impl<'a> Counted<'a> {
                 from_domain: &event.from_domain,
             },
             counts: Counts::of(outcome, event.attempt, provider),
+            provider,
+            reporter: &event.reporter,
             began_at: accepted_at.unwrap_or(occurred_at),
         })
     }
@@ -74,7 +79,7 @@ pub(super) fn step(event: &Event, readers: &Readers) -> Option<Step> {
             }
         }
         (EventKind::Deferred, outcome) if is_outage || outcome.is_none() => Progress::Unreachable,
-        (_, Some(Outcome::Complaint)) => return None,
+        (_, Some(Outcome::Complaint | Outcome::UnauthenticatedComplaint)) => return None,
         (_, Some(Outcome::DeadAddress)) => Progress::DeadAddress,
         (_, Some(Outcome::LateDeadAddress)) => Progress::LateDeadAddress,
         (_, Some(_)) => Progress::Answered,

@@ -46,6 +46,11 @@ impl Tally {
         let is_of_removed = removal.is_some_and(|removal| removal.covers(counted.began_at));
         if self.read_at < Some(cursor) && !is_of_removed {
             self.results.count(&counted.mail, &counted.counts);
+            if let (Some(class), 1..) =
+                (counted.mail.class, counted.counts.unauthenticated_complaints)
+            {
+                self.results.note_reporter(class, counted.reporter, counted.provider);
+            }
             self.has_changed = true;
         }
     }
