@@ -37,7 +37,13 @@ def an_owner_adds_a_viewer(olga, vera):
     olga.fill("Add a person", user="Vera@shop.example")
     olga.sees("vera@shop.example")
     olga.check_accessibility()
-    log_in(vera, link_of("vera@shop.example"))
+    olga.sees("Invited")
+    vera.open(link_of("vera@shop.example"))
+    vera.press("Log in")
+    vera.sees("Invitations")
+    vera.check_accessibility()
+    vera.press("Accept")
+    expect(vera.page.get_by_role("button", name="Log out")).to_be_visible()
     vera.sees("Viewer")
 
 

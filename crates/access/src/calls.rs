@@ -170,6 +170,8 @@ pub static CALLS: &[Call] = &[
     call("Login/UseLoginLink",             Public,           Frequent, "POST /v1/login/use-link",              "use_login_link"),
     call("Login/BeginSingleSignOn",        Public,           Never,    "POST /v1/login/begin-sso",             "begin_single_sign_on"),
     call("Login/FinishSingleSignOn",       Public,           Frequent, "POST /v1/login/finish-sso",            "finish_single_sign_on"),
+    call("Login/ListInvitations",          Public,           Never,    "POST /v1/login/list-invitations",      "list_invitations"),
+    call("Login/AnswerInvitation",         Public,           Frequent, "POST /v1/login/answer-invitation",     "answer_invitation"),
 
     call("Admin/ListKeys",                 Either(Keys),     Never,    "GET /v1/keys",                         "list_keys"),
     call("Admin/CreateKey",                Either(Keys),     Always,   "POST /v1/keys",                        "create_key"),

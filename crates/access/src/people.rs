@@ -42,9 +42,15 @@ impl People {
         self.records.get(id)?.value.ok()
     }
 
-    /// The roles of `person` that are in force, in the order in which she joined their tenants.
+    /// The roles of `person` that are in force, in the order in which she joined their tenants. An invitation is none.
     pub fn roles(&self, person: &PersonRecord) -> Vec<(Tenant, Role)> {
-        person.roles.iter().filter_map(|role| self.in_force(role)).collect()
+        let accepted = person.roles.iter().filter(|role| !role.is_invitation);
+        accepted.filter_map(|role| self.in_force(role)).collect()
+    }
+
+    /// Whether `person` has a role or an invitation.
+    pub fn may_log_in(&self, person: &PersonRecord) -> bool {
+        person.roles.iter().any(|role| self.in_force(role).is_some())
     }
 
     /// The tenant and the role of `record`, unless that tenant was removed or this build does not know the role.
@@ -74,7 +80,7 @@ impl People {
         clock: &dyn Clock,
         check: impl Fn(&Session) -> Result<(), ApiKeyError>,
     ) -> ApiKeyError {
-        let id = person_id(session.name.as_str());
+        let id = session.person_id();
         let mut changes = self.records.changes();
         loop {
             let now = clock.now();
@@ -98,12 +104,17 @@ impl People {
         let found = person.sessions.iter().find(|session| session.sha256[..] == digest[..])?;
         let ends_at = valid_until(found, now)?;
         let address: Address = person.address.parse().ok()?;
-        let roles = Some(self.roles(&person)).filter(|roles| !roles.is_empty())?;
+        let roles = self.may_log_in(&person).then(|| self.roles(&person))?;
         Some(Session { name: KeyName::of_person(&address), digest, roles, ends_at })
     }
 }
 
 impl Session {
+    /// The key of its person's record.
+    pub fn person_id(&self) -> String {
+        person_id(self.name.as_str())
+    }
+
     /// Whether its person may do all that an admin key may.
     pub fn is_operator(&self) -> bool {
         self.roles.iter().any(|(_, role)| *role == Role::Operator)
@@ -184,12 +195,14 @@ mod tests {
         format!("{SESSION_PREFIX}{}_{secret}", person_id(ANN))
     }
 
-    /// Ann has had these roles since second 10, and a session until second 100. The tenant "gone" was removed.
+    /// Ann has had these roles since second 10, and a session until second 100. The tenant "gone" was removed, and
+    /// "hostile" has only invited her.
     fn people(roles: &[(&str, Role)]) -> People {
         let role = |(tenant, role): &(&str, Role)| RoleRecord {
             tenant: (*tenant).to_owned(),
             role: (*role).into(),
             added_at: Some(api::timestamp_to_wire(at(10))),
+            is_invitation: *tenant == "hostile",
         };
         let session = TokenRecord {
             sha256: digest(&token("right")).to_vec().into(),
@@ -218,6 +231,16 @@ mod tests {
         assert!(ann.session(&token("wrong"), at(99)).is_none());
         assert!(ann.session(&token("right"), at(100)).is_none());
         assert!(people(&[("gone", Role::Owner)]).session(&token("right"), at(99)).is_none());
+    }
+
+    #[test]
+    fn an_invitation_allows_only_a_login() {
+        let session =
+            |roles: &[(&str, Role)]| people(roles).session(&token("right"), at(50)).unwrap();
+        assert!(session(&[("hostile", Role::Owner)]).known_key(None).is_none());
+        let joined = session(&[("hostile", Role::Owner), ("acme", Role::Owner)]);
+        assert_eq!(joined.key(None, &[]).unwrap().tenant.as_str(), "acme");
+        assert!(joined.key(Some("hostile"), &[]).is_err());
     }
 
     #[test]

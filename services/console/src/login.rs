@@ -1,5 +1,6 @@
 //! Logs in with a key, and logs out. [`person`] has the logins of people.
 
+pub(crate) mod invitations;
 pub(crate) mod person;
 
 use std::net::SocketAddr;

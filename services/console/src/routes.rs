@@ -9,12 +9,13 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{MethodFilter, MethodRouter, get, on, post};
 use tonic::{Code, Status};
 
-use crate::login::person;
+use crate::login::{invitations, person};
 use crate::pages::{
     Answer, audit, campaigns, content, domains, keys, limits, live, message, messages, overview,
     people, queue, recipients, reputation, settings, sources, statistics, tenants, webhooks,
 };
 use crate::session::Cookie;
+use crate::view::{Url, button};
 use crate::visit::{App, Visit};
 use crate::{assets, frame, login, problem, protection};
 
@@ -29,6 +30,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/login/sso",                    get(person::begin_single_sign_on))
         .route("/login/sso/callback",           get(person::finish_single_sign_on))
         .route("/login/{token}",                get(login::with_link))
+        .route(invitations::PATH,               get(invitations::list).post(invitations::answer))
         .route("/logout",                       post(login::log_out))
         .route("/assets/{version}/{name}",      get(assets::serve))
         .route("/",                             page(overview::show))
@@ -126,6 +128,10 @@ async fn serve(app: Arc<App>, request: Request, handler: impl Handler) -> Respon
         Ok(visit) => visit,
         Err(status) if status.code() == Code::Unauthenticated => {
             return login::to_login_page(&back.unwrap_or_default());
+        }
+        Err(status) if status.code() == Code::PermissionDenied => {
+            let invitations = button(Url::new(invitations::PATH), "Your invitations");
+            return frame::bare(problem::page(&status).actions([invitations]));
         }
         Err(status) => return frame::bare(problem::page(&status)),
     };

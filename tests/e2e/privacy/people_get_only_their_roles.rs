@@ -27,6 +27,7 @@ async fn people_get_only_their_roles() -> anyhow::Result<()> {
     a_link_works_once(&cluster).await?;
     each_role_has_its_calls(&cluster).await?;
     an_owner_grants_roles_only_in_her_tenant(&cluster).await?;
+    a_newcomer_joins_only_by_accepting(&cluster).await?;
     sessions_end(&cluster).await?;
     the_trail_names_the_person(&cluster).await?;
     a_stranger_learns_nothing_and_floods_nobody(&cluster).await?;
@@ -53,10 +54,14 @@ async fn link(cluster: &Cluster, address: &str) -> anyhow::Result<Value> {
     Ok(json!({ "token": token }))
 }
 
-async fn log_in(cluster: &Cluster, address: &str) -> anyhow::Result<Http> {
+async fn session_token(cluster: &Cluster, address: &str) -> anyhow::Result<String> {
     let request = link(cluster, address).await?;
     let session = stranger(cluster)?.call("POST /v1/login/use-link", &request).await?;
-    Http::new(&cluster.url()?, session["token"].as_str().context("no token")?)
+    Ok(session["token"].as_str().context("no token")?.to_owned())
+}
+
+async fn log_in(cluster: &Cluster, address: &str) -> anyhow::Result<Http> {
+    Http::new(&cluster.url()?, &session_token(cluster, address).await?)
 }
 
 async fn a_link_works_once(cluster: &Cluster) -> anyhow::Result<()> {
@@ -134,6 +139,33 @@ async fn an_owner_grants_roles_only_in_her_tenant(cluster: &Cluster) -> anyhow::
     owner.call(&format!("DELETE /v1/users/{SUPPORT}"), &Value::Null).await?;
     let caller = sam.call("GET /v1/identity", &Value::Null).await?;
     assert_eq!(caller["tenants"], json!(["globex"]));
+    Ok(())
+}
+
+/// Sam, who owns globex by now, invites Nina before her own tenant does.
+async fn a_newcomer_joins_only_by_accepting(cluster: &Cluster) -> anyhow::Result<()> {
+    const NINA: &str = "nina@gmail.example";
+    let hostile = log_in(cluster, SUPPORT).await?;
+    for owner in [&hostile, &log_in(cluster, OWNER).await?] {
+        owner.call(&format!("PUT /v1/users/{NINA}"), &json!({ "role": "owner" })).await?;
+    }
+    let known_before = hostile.call("GET /v1/users", &Value::Null).await?;
+    let token = session_token(cluster, NINA).await?;
+    let nina = Http::new(&cluster.url()?, &token)?;
+    ensure!(status(&nina, "GET /v1/keys").await? == 403);
+    let open = nina.call("POST /v1/login/list-invitations", &json!({ "token": token })).await?;
+    assert_eq!(open["invitations"].as_array().map(Vec::len), Some(2), "{open}");
+
+    let answer = async |token: &str, tenant: &str, accept: bool| {
+        let body = json!({ "token": token, "tenant": tenant, "accept": accept });
+        anyhow::Ok(ask(&nina, "POST /v1/login/answer-invitation", &body).await?.status)
+    };
+    assert_eq!(answer(&format!("{token}0"), "globex", true).await?, 401);
+    assert_eq!(answer(&token, "acme", true).await?, 200);
+    assert_eq!(hostile.call("GET /v1/users", &Value::Null).await?, known_before);
+    assert_eq!(answer(&token, "globex", false).await?, 200);
+    assert_eq!(answer(&token, "globex", true).await?, 404);
+    assert_eq!(nina.call("GET /v1/identity", &Value::Null).await?["tenants"], json!(["acme"]));
     Ok(())
 }
 

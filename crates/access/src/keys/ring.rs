@@ -49,7 +49,9 @@ pub enum ApiKeyError {
     #[error("the session has ended; log in again")]
     SessionEnded,
     /// The person has no role in the tenant that the call names.
-    #[error("you have no role in this tenant; ask one of its owners for one")]
+    #[error(
+        "you have no role in this tenant; accept its invitation, or ask one of its owners for one"
+    )]
     NoRole,
     /// The person's role lacks this scope.
     #[error(

@@ -6,8 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use api::v1::{
-    BeginSingleSignOnRequest, FinishSingleSignOnRequest, SendLoginLinkRequest, SingleSignOn,
-    UseLoginLinkRequest, WhoAmIRequest,
+    BeginSingleSignOnRequest, FinishSingleSignOnRequest, ListInvitationsRequest,
+    SendLoginLinkRequest, SingleSignOn, UseLoginLinkRequest, User, WhoAmIRequest,
 };
 use askama::Template;
 use axum::extract::{Extension, Form, Path, Query, State};
@@ -18,7 +18,7 @@ use serde::Deserialize;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::{if_short, refuse};
+use super::{if_short, invitations, refuse};
 use crate::client::Client;
 use crate::in_progress::Permit;
 use crate::session::Cookie;
@@ -46,7 +46,7 @@ struct LinkPage<'a> {
 }
 
 /// A browser without a session.
-struct Stranger<'a> {
+pub(super) struct Stranger<'a> {
     app: &'a App,
     /// Its own connection. Ingest allows few calls without a key on each, and one stranger must not use up another's.
     channel: Channel,
@@ -149,26 +149,43 @@ pub(crate) async fn finish_single_sign_on(
 }
 
 impl<'a> Stranger<'a> {
-    fn admit(app: &'a App, peer: SocketAddr, headers: &HeaderMap) -> Result<Self, Status> {
+    pub(super) fn admit(
+        app: &'a App,
+        peer: SocketAddr,
+        headers: &HeaderMap,
+    ) -> Result<Self, Status> {
         let browser = client_behind(peer.ip(), headers, &app.trusted_proxies);
         let _permit = app.logins.admit(model::client_network(browser))?;
         Ok(Self { app, channel: app.endpoint.connect_lazy(), browser, _permit })
     }
 
-    fn client(&self, token: &str) -> Result<Client, Status> {
+    pub(super) fn client(&self, token: &str) -> Result<Client, Status> {
         Client::new(&self.channel, token, self.browser)
     }
 
-    /// Puts the session into the cookie, ends the attempt, and leads to `next`.
+    /// The open invitations of the person whose session has `token`.
+    pub(super) async fn invitations(&self, token: &str) -> Result<Vec<User>, Status> {
+        let mut login = self.client("")?.login();
+        let listed =
+            login.list_invitations(ListInvitationsRequest { token: token.to_owned() }).await?;
+        Ok(listed.into_inner().invitations)
+    }
+
+    /// Puts the session into the cookie, ends the attempt, and leads to her invitations, or else to `next`.
     async fn enter(
         &self,
         token: &str,
         request: &HeaderMap,
         next: &str,
     ) -> Result<Response, Status> {
-        // An operator outside the admin networks learns here why she cannot enter.
-        let mut identity = self.client(token)?.identity();
-        identity.who_am_i(WhoAmIRequest::default()).await?;
+        let next = if self.invitations(token).await?.is_empty() {
+            // An operator outside the admin networks learns here why she cannot enter.
+            let mut identity = self.client(token)?.identity();
+            identity.who_am_i(WhoAmIRequest::default()).await?;
+            next
+        } else {
+            invitations::PATH
+        };
         let cookie = self.app.sessions.write(Cookie::Session, &format!(" {token}"), request)?;
         let cookies = [cookie, Cookie::Attempt.removal()].map(|line| (header::SET_COOKIE, line));
         Ok((AppendHeaders(cookies), Redirect::to(Url::own(next).as_ref())).into_response())

@@ -24,7 +24,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     let table = Table::new(&columns, listed.users.iter().map(|user| row(&visit, user)))
         .next_page(next_page(&visit, &listed.next_page_token));
     let add = Form::new(visit.url("/people"), "Add person")
-        .about("No mail is sent. Tell the person to open this console, and to log in with this address.")
+        .about("No mail is sent. Tell the person to open this console, to log in with this address, and to accept the invitation.")
         .field(Field::text("user", "Mail address").example("ann@shop.example"))
         .field(roles(Role::Viewer));
     let none =
@@ -51,6 +51,7 @@ fn row(visit: &Visit, user: &User) -> Vec<Html> {
         .hidden("user", &user.user);
     let last_login = match user.last_login_at {
         Some(_) => ago(user.last_login_at, visit.now),
+        None if user.is_invited => muted("Invited"),
         None => muted("Never"),
     };
     parts![

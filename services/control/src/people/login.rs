@@ -1,23 +1,27 @@
-//! The gRPC service `Login`: begins the sessions of people. Its callers are strangers.
+//! The gRPC service `Login`: begins the sessions of people, and takes their answers to invitations. Its callers are strangers.
 //!
 //! Invariant: until a caller has proven an address, no answer depends on whether it has an account, and none waits for
 //! the queue.
 
 use std::time::Duration;
 
-use access::people::person_id;
+use access::keys::ApiKeyError;
+use access::people::{Session, person_id};
 use access::refusal::violations::status;
 use api::internal::PersonRecord;
 use api::v1::login_server::Login;
 use api::v1::{
-    BeginSingleSignOnRequest, FinishSingleSignOnRequest, GetLoginMethodsRequest, LoginMethods,
-    LoginSession, SendLoginLinkRequest, SendLoginLinkResponse, SingleSignOn, UseLoginLinkRequest,
+    AnswerInvitationRequest, AnswerInvitationResponse, BeginSingleSignOnRequest,
+    FinishSingleSignOnRequest, GetLoginMethodsRequest, ListInvitationsRequest,
+    ListInvitationsResponse, LoginMethods, LoginSession, SendLoginLinkRequest,
+    SendLoginLinkResponse, SingleSignOn, UseLoginLinkRequest,
 };
 use tonic::{Code, Request, Response, Status};
 
 use super::mail::Mailer;
 use super::oidc::Provider;
-use super::staff::{Staff, Token, position};
+use super::staff::{Staff, Token, join, position, take_invitation};
+use super::users::show;
 use super::{new_secret, read_address};
 
 /// Checks the proof of an address.
@@ -93,9 +97,53 @@ impl Login for LoginService {
         let address = self.provider()?.verified_address(&answer).await?;
         self.begin_session(&person_id(&read_address(&address)?), |_| Ok(())).await
     }
+
+    async fn list_invitations(
+        &self,
+        request: Request<ListInvitationsRequest>,
+    ) -> Result<Response<ListInvitationsResponse>, Status> {
+        let people = &self.staff.people;
+        let id = self.session(&request.get_ref().token)?.person_id();
+        let person = people.get(&id).unwrap_or_default();
+        let open =
+            person.roles.iter().filter(|own| own.is_invitation && people.in_force(own).is_some());
+        let invitations = open.map(|own| show(&person, own)).collect();
+        Ok(Response::new(ListInvitationsResponse { invitations }))
+    }
+
+    async fn answer_invitation(
+        &self,
+        request: Request<AnswerInvitationRequest>,
+    ) -> Result<Response<AnswerInvitationResponse>, Status> {
+        let AnswerInvitationRequest { token, tenant, accept } = request.into_inner();
+        let id = self.session(&token)?.person_id();
+        let edit = |person: &mut PersonRecord| -> Result<(), Status> {
+            let invitation = take_invitation(person, &tenant).ok_or_else(|| {
+                let problem = "tenant: you have no open invitation to it";
+                status(Code::NotFound, "USER_NOT_FOUND", problem)
+            })?;
+            if accept {
+                join(person, invitation);
+            }
+            Ok(())
+        };
+        self.staff.change(&id, edit).await?;
+        let mut answer = Response::new(AnswerInvitationResponse {});
+        // The audit trail of a tenant learns of her only if she has joined it.
+        if let Some(key) = self.session(&token).ok().and_then(|open| open.known_key(Some(&tenant)))
+        {
+            answer.extensions_mut().insert(key);
+        }
+        Ok(answer)
+    }
 }
 
 impl LoginService {
+    fn session(&self, token: &str) -> Result<Session, Status> {
+        let session = self.staff.people.session(token, self.staff.clock.now());
+        Ok(session.ok_or(ApiKeyError::SessionEnded)?)
+    }
+
     fn provider(&self) -> Result<&Provider, Status> {
         self.provider.as_ref().ok_or_else(|| {
             not_configured("this server has no single sign-on; set login.oidc_issuer")
@@ -112,7 +160,7 @@ impl LoginService {
         let session = Token::session(id, now + self.session_lifetime);
         let begin = |person: &mut PersonRecord| -> Result<(), Status> {
             use_proof(person)?;
-            if self.staff.people.roles(person).is_empty() {
+            if !self.staff.people.may_log_in(person) {
                 let problem =
                     "your address has no role here; ask an owner of your tenant to add you";
                 return Err(status(Code::Unauthenticated, "LOGIN_REFUSED", problem));

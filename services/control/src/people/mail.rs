@@ -91,7 +91,8 @@ impl Sender {
             return Ok(());
         };
         // Any of her tenants will do. Otherwise a hostile owner could add her first, and use up his own share.
-        let mut tenants = self.staff.people.roles(&person).into_iter().map(|(tenant, _)| tenant);
+        let mut tenants =
+            person.roles.iter().filter_map(|role| Some(self.staff.people.in_force(role)?.0));
         if person.last_login_at.is_none() && !tenants.any(|it| self.first_mails.admit(it, now)) {
             return Ok(());
         }

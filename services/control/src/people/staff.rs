@@ -8,7 +8,7 @@ use std::time::Duration;
 use access::people::{People, SESSION_PREFIX, valid_until};
 use access::refusal::violations::status;
 use access::secret::digest;
-use api::internal::{PersonRecord, TokenRecord};
+use api::internal::{PersonRecord, RoleRecord, TokenRecord};
 use model::{Clock, Tenant, Timestamp};
 use queue::ChangeError;
 use tonic::{Code, Status};
@@ -123,6 +123,17 @@ impl Staff {
             Err(error) => Err(not_changed("the person", &error)),
         }
     }
+}
+
+/// Removes the invitation of `person` to `tenant`, and returns it.
+pub(super) fn take_invitation(person: &mut PersonRecord, tenant: &str) -> Option<RoleRecord> {
+    let found = person.roles.iter().position(|own| own.is_invitation && own.tenant == tenant)?;
+    Some(person.roles.remove(found))
+}
+
+/// Gives `person` the role of `invitation`. It comes last, so an early invitation does not become her default tenant.
+pub(super) fn join(person: &mut PersonRecord, invitation: RoleRecord) {
+    person.roles.push(RoleRecord { is_invitation: false, ..invitation });
 }
 
 /// Where the token `text` is in `tokens`, unless it has expired.

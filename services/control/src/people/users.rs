@@ -1,6 +1,7 @@
 //! The gRPC service `Users`: grants and removes roles.
 //!
-//! Invariant: a tenant's answers are the same whether or not a person has roles elsewhere.
+//! Invariant: a tenant's answers are the same whether or not a person has roles elsewhere. Until she accepts
+//! its invitation, they are the same whatever she does.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use api::v1::{
 use model::{ApiKey, Tenant};
 use tonic::{Code, Request, Response, Status};
 
-use super::staff::{Staff, Token, not_found};
+use super::staff::{Staff, Token, join, not_found, take_invitation};
 use super::{link_url, read_address};
 use crate::answer::change::not_changed;
 use crate::answer::page::Page;
@@ -74,7 +75,14 @@ impl Users for UsersService {
                     tenant: tenant.to_string(),
                     role: role.into(),
                     added_at,
+                    is_invitation: true,
                 }),
+            }
+            // The administrator need not ask her.
+            if key.is_none()
+                && let Some(invitation) = take_invitation(person, tenant.as_str())
+            {
+                join(person, invitation);
             }
             Ok(())
         };
@@ -198,7 +206,7 @@ fn check_may_manage(key: Option<&ApiKey>, role: Role) -> Result<(), Status> {
     Err(status(Code::PermissionDenied, "API_KEY_EXCEEDS", problem))
 }
 
-fn show(person: &PersonRecord, role: &RoleRecord) -> User {
+pub(super) fn show(person: &PersonRecord, role: &RoleRecord) -> User {
     let time = |at: Option<prost_types::Timestamp>| at.as_ref().and_then(api::timestamp_from_wire);
     User {
         tenant: role.tenant.clone(),
@@ -208,7 +216,8 @@ fn show(person: &PersonRecord, role: &RoleRecord) -> User {
         // An earlier login would show that she has another tenant.
         last_login_at: person
             .last_login_at
-            .filter(|login| time(Some(*login)) >= time(role.added_at)),
+            .filter(|login| !role.is_invitation && time(Some(*login)) >= time(role.added_at)),
+        is_invited: role.is_invitation,
     }
 }
 

@@ -130,6 +130,10 @@ pub(crate) fn role_name(role: Role) -> String {
 fn show_added(user: &User) -> anyhow::Result<()> {
     match user.role() {
         Role::Operator => print(format!("{} is an operator", user.user)),
+        _ if user.is_invited => print(format!(
+            "{} is invited to {}, and can accept at the next login",
+            user.user, user.tenant
+        )),
         role => print(format!("{} has the role {} in {}", user.user, role_name(role), user.tenant)),
     }
 }
@@ -146,7 +150,10 @@ fn show_link(link: &LoginLink) -> anyhow::Result<()> {
 fn table(users: &[User]) -> Table {
     let mut table = Table::new(["TENANT", "ADDRESS", "ROLE", "LAST LOGIN"].map(Column::Text));
     for user in users {
-        let last_login = local_time(user.last_login_at.as_ref(), "never");
+        let last_login = local_time(
+            user.last_login_at.as_ref(),
+            if user.is_invited { "invited" } else { "never" },
+        );
         table.row([&user.tenant, &user.user, &role_name(user.role()), &last_login].map(Cell::new));
     }
     table
