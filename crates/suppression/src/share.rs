@@ -4,13 +4,15 @@
 //! the more the others have added, the smaller it is. Records from events and from the administrator do not count, and
 //! are never refused.
 
-use model::{SuppressionOrigin, SuppressionScope, SuppressionShard};
+use model::{ByteSize, SuppressionOrigin, SuppressionScope, SuppressionShard};
 
-/// A tenant can add as much as it leaves free of this weight. Alone, that is half of it.
-const OPEN: u64 = 42_000_000;
-/// The weight that all tenants together never reach.
-const LIMIT: u64 = 50_000_000;
-/// However much the others have added, a tenant can add what is free of [`LIMIT`], divided by this.
+use crate::ENTRY_BYTES;
+
+/// The [`limit`] on a large machine.
+const MAX_LIMIT: u64 = 50_000_000;
+/// A tenant can add as much as it leaves free of this part of the [`limit`]. Alone, that is half of it.
+const OPEN_PERCENT: u64 = 84;
+/// However much the others have added, a tenant can add what is free of the [`limit`], divided by this.
 const RESERVE_DIVISOR: u64 = 16;
 /// A record counts once more for each of these bytes of text, which take room in the queue.
 const BYTES_PER_WEIGHT: usize = 100;
@@ -25,11 +27,17 @@ pub struct Added {
 }
 
 impl Added {
-    /// Whether the tenant may add `more`. A change that adds nothing always may.
-    pub fn has_room_for(self, more: u64) -> bool {
+    /// Whether the tenant may add `more` under this [`limit`]. A change that adds nothing always may.
+    pub fn has_room_for(self, more: u64, limit: u64) -> bool {
         let free = |of: u64| of.saturating_sub(self.total + more);
-        more == 0 || self.own + more <= free(OPEN).max(free(LIMIT) / RESERVE_DIVISOR)
+        let open = limit * OPEN_PERCENT / 100;
+        more == 0 || self.own + more <= free(open).max(free(limit) / RESERVE_DIVISOR)
     }
+}
+
+/// The weight that all tenants together never reach. It fills at most half of a process's `memory`, if that is known.
+pub fn limit(memory: Option<ByteSize>) -> u64 {
+    memory.map_or(MAX_LIMIT, |memory| MAX_LIMIT.min(memory.0 / 2 / ENTRY_BYTES))
 }
 
 /// The weight of the records in `shard` that their tenant has added: 1 for an address, and more with a list or a note.
@@ -52,21 +60,30 @@ mod tests {
     use super::*;
 
     /// The most that a new tenant can add.
-    fn share(total: u64) -> u64 {
-        let fits = |own: &u64| Added { own: 0, total }.has_room_for(*own);
+    fn share(total: u64, limit: u64) -> u64 {
+        let fits = |own: &u64| Added { own: 0, total }.has_room_for(*own, limit);
         (0..26).rev().fold(0, |own, bit| Some(own | (1 << bit)).filter(fits).unwrap_or(own))
     }
 
     #[test]
     fn a_tenant_alone_can_add_twenty_million() {
-        assert_eq!(share(0), 21_000_000);
+        assert_eq!(share(0, limit(Some(ByteSize(64 << 30)))), 21_000_000);
         let full = Added { own: 21_000_000, total: 21_000_000 };
-        assert!(full.has_room_for(0) && !full.has_room_for(1));
+        assert!(full.has_room_for(0, MAX_LIMIT) && !full.has_room_for(1, MAX_LIMIT));
     }
 
     #[test]
     fn many_tenants_together_leave_room_for_another() {
-        let total = (0..40).fold(0, |total, _| total + share(total));
-        assert!(total < LIMIT && share(total) > 10_000, "{total}");
+        let total = (0..40).fold(0, |total, _| total + share(total, MAX_LIMIT));
+        assert!(total < MAX_LIMIT && share(total, MAX_LIMIT) > 10_000, "{total}");
+    }
+
+    #[test]
+    fn tenants_cannot_fill_a_small_machine() {
+        let memory = 512 << 20;
+        let limit = limit(Some(ByteSize(memory)));
+        assert!(share(0, limit) * ENTRY_BYTES < memory / 4);
+        let total = (0..40).fold(0, |total, _| total + share(total, limit));
+        assert!(total * ENTRY_BYTES < memory / 2, "{total}");
     }
 }

@@ -198,10 +198,11 @@ impl Suppressions {
         self.shards.read().added(tenant)
     }
 
-    /// The tenants that cannot add another quarter of what they have added.
-    pub fn near_their_share(&self) -> Vec<(Tenant, Added)> {
+    /// The tenants that cannot add another quarter of what they have added, under this [limit](crate::share::limit).
+    pub fn near_their_share(&self, limit: u64) -> Vec<(Tenant, Added)> {
         let shards = self.shards.read();
-        let near = shards.added_by_each().filter(|(_, added)| !added.has_room_for(added.own / 4));
+        let near =
+            shards.added_by_each().filter(|(_, added)| !added.has_room_for(added.own / 4, limit));
         near.map(|(tenant, added)| (tenant.clone(), added)).collect()
     }
 

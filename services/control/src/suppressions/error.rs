@@ -18,8 +18,8 @@ pub(crate) enum WriteError {
     Outdated,
     /// The change would exceed the tenant's share.
     #[error(
-        "the tenant has used up its share of the suppression list (at most 21 million addresses, fewer with notes \
-         or mailing lists); use the admin key, or remove some, which makes room after 30 days"
+        "the tenant has used up its share of the suppression list (8 million addresses for each GiB of \
+         ingest's memory and at most 21 million, fewer with notes or mailing lists); use the admin key, or remove some, which makes room after 30 days"
     )]
     TooMany,
     /// The change would leave too little room in a shard.

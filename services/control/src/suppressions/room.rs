@@ -3,7 +3,7 @@
 use model::{ByteSize, Problem};
 use records::Records;
 use records::problems::kinds;
-use suppression::{ENTRY_BYTES, Suppressions};
+use suppression::{ENTRY_BYTES, Suppressions, share};
 use telemetry::Metrics;
 
 use crate::metrics::{SUPPRESSION_ENTRIES, SUPPRESSION_USAGE};
@@ -13,8 +13,7 @@ const NEARLY_FULL: f64 = 0.8;
 
 /// Reports the size of the list as metrics, and as problems while a bound is near.
 pub(crate) fn watch(known: &Suppressions, records: &Records, metrics: &Metrics) {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    let memory = memory(&read("/sys/fs/cgroup/memory.max"), &read("/proc/meminfo"));
+    let memory = own_memory();
     let list = known.clone();
     metrics.observe(&SUPPRESSION_ENTRIES, move |readings| readings.set(list.count() as f64, &[]));
     if let Some(memory) = memory {
@@ -26,11 +25,17 @@ pub(crate) fn watch(known: &Suppressions, records: &Records, metrics: &Metrics) 
     let list = known.clone();
     records.problems().observe(move || {
         let large = memory.and_then(|memory| large_list(list.count(), memory));
-        large.into_iter().chain(full_shares(&list)).collect()
+        large.into_iter().chain(full_shares(&list, share::limit(memory))).collect()
     });
 }
 
-/// The memory that this process may use: the limit of its container, or else that of the machine.
+/// The memory that this process may use.
+pub(super) fn own_memory() -> Option<ByteSize> {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    memory(&read("/sys/fs/cgroup/memory.max"), &read("/proc/meminfo"))
+}
+
+/// The limit of the container, or else that of the machine.
 fn memory(container: &str, machine: &str) -> Option<ByteSize> {
     let total = machine.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
     let total = total.and_then(|kib| kib.trim().parse::<u64>().ok()).map(|kib| kib << 10);
@@ -53,8 +58,8 @@ fn large_list(entries: usize, memory: ByteSize) -> Option<Problem> {
     })
 }
 
-fn full_shares(list: &Suppressions) -> impl Iterator<Item = Problem> {
-    list.near_their_share().into_iter().map(|(tenant, added)| {
+fn full_shares(list: &Suppressions, limit: u64) -> impl Iterator<Item = Problem> {
+    list.near_their_share(limit).into_iter().map(|(tenant, added)| {
         let summary = format!(
             "{tenant} has added {} entries to its suppression list, and is near its share.",
             added.own

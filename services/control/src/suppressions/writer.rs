@@ -20,6 +20,7 @@ use suppression::{Rules, Suppressions, shard, share};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::WriteError;
+use super::room::own_memory;
 
 /// The number of tries after conflicting writes to a shard, and the pause between them.
 const MAX_TRIES: u32 = 50;
@@ -45,6 +46,8 @@ pub(crate) struct Writer {
     /// This process's copy of the list. Its own changes apply here at once.
     pub(crate) known: Suppressions,
     pub(super) rules: Rules,
+    /// See [`share::limit`].
+    limit: u64,
     clock: Arc<dyn Clock>,
     /// Changes of a shard take turns, so that the calls of one process do not use up each other's tries.
     turns: Vec<Mutex<()>>,
@@ -84,7 +87,8 @@ impl Writer {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let turns = (0..TURNS).map(|_| Mutex::default()).collect();
-        Self { store, known, rules, clock, turns, hasher: RandomState::new() }
+        let limit = share::limit(own_memory());
+        Self { store, known, rules, limit, clock, turns, hasher: RandomState::new() }
     }
 
     pub(crate) fn now(&self) -> Timestamp {
@@ -287,7 +291,7 @@ impl Writer {
 
     fn check_room(&self, draft: &Draft, bytes: usize) -> Result<(), WriteError> {
         let more = share::weight(&draft.after).saturating_sub(share::weight(&draft.before));
-        if !self.known.added(draft.id.tenant.as_ref()).has_room_for(more) {
+        if !self.known.added(draft.id.tenant.as_ref()).has_room_for(more, self.limit) {
             return Err(WriteError::TooMany);
         }
         if bytes > MAX_ADDED_BYTES { Err(WriteError::TooLong) } else { Ok(()) }
