@@ -19,9 +19,10 @@ use super::{link_url, new_secret};
 
 /// The mails that a person gets at once. Until she logs in, each further one waits for her links to expire.
 const MAX_UNUSED_MAILS: u32 = 3;
-/// The mails in a [`PERIOD`] to the people of one tenant who have never logged in. An owner can add any address.
-const MAX_FIRST_MAILS: u32 = 50;
-const PERIOD: Duration = Duration::from_secs(3600);
+/// The mails in a [`PERIOD`] to the people whom one tenant has invited, and who have never logged in. An owner can invite
+/// any address.
+const MAX_FIRST_MAILS: usize = 20;
+const PERIOD: Duration = Duration::from_secs(24 * 3600);
 /// The requests that can wait for their mail.
 const MAX_WAITING: usize = 256;
 
@@ -44,7 +45,8 @@ struct Sender {
 #[derive(Default)]
 struct FirstMails {
     since: Timestamp,
-    counts: HashMap<Tenant, u32>,
+    /// The id of the person of each mail.
+    mailed: HashMap<Tenant, Vec<String>>,
 }
 
 impl Mailer {
@@ -90,10 +92,12 @@ impl Sender {
         else {
             return Ok(());
         };
+        let people = &self.staff.people;
+        let has_logged_in = |id: &str| people.get(id).is_some_and(|it| it.last_login_at.is_some());
+        let is_stranger = person.last_login_at.is_none() && people.roles(&person).is_empty();
         // Any of her tenants will do. Otherwise a hostile owner could add her first, and use up his own share.
-        let mut tenants =
-            person.roles.iter().filter_map(|role| Some(self.staff.people.in_force(role)?.0));
-        if person.last_login_at.is_none() && !tenants.any(|it| self.first_mails.admit(it, now)) {
+        let mut tenants = person.roles.iter().filter_map(|role| Some(people.in_force(role)?.0));
+        if is_stranger && !tenants.any(|it| self.first_mails.admit(it, id, now, has_logged_in)) {
             return Ok(());
         }
         let link = Token::link(id, now);
@@ -116,17 +120,28 @@ impl Sender {
 }
 
 impl FirstMails {
-    /// Counts a mail. Returns false if the tenant has had its share.
-    fn admit(&mut self, tenant: Tenant, now: Timestamp) -> bool {
+    /// Counts a mail to the person with this id. Returns false if the tenant has had its share. The mails to those who
+    /// have logged in since then no longer count, so a large team can join in one day.
+    fn admit(
+        &mut self,
+        tenant: Tenant,
+        id: &str,
+        now: Timestamp,
+        has_logged_in: impl Fn(&str) -> bool,
+    ) -> bool {
         if now >= self.since + PERIOD {
-            *self = Self { since: now, counts: HashMap::new() };
+            *self = Self { since: now, mailed: HashMap::new() };
         }
-        let count = self.counts.entry(tenant.clone()).or_default();
-        *count = count.saturating_add(1);
-        if *count == MAX_FIRST_MAILS + 1 {
-            tracing::warn!(%tenant, "too many login links for new people, mailing no more for up to an hour");
+        let mailed = self.mailed.entry(tenant.clone()).or_default();
+        mailed.retain(|id| !has_logged_in(id));
+        if mailed.len() >= MAX_FIRST_MAILS {
+            return false;
         }
-        *count <= MAX_FIRST_MAILS
+        mailed.push(id.to_owned());
+        if mailed.len() == MAX_FIRST_MAILS {
+            tracing::warn!(%tenant, "too many unused login links for invited people, mailing no more for up to a day");
+        }
+        true
     }
 }
 
@@ -171,14 +186,16 @@ mod tests {
     #[test]
     fn each_tenant_has_its_share_of_mails_to_new_people() {
         let mut mails = FirstMails::default();
-        let now = Timestamp::from_second(10_000).unwrap();
-        let mut admitted = |tenant: &str, now: Timestamp| {
-            (0..100).filter(|_| mails.admit(tenant.parse().unwrap(), now)).count()
+        let now = Timestamp::from_second(1_000_000).unwrap();
+        let mut admitted = |tenant: &str, now: Timestamp, joined: &str| {
+            let admit =
+                |id: &String| mails.admit(tenant.parse().unwrap(), id, now, |id| id == joined);
+            (0..100).map(|number| format!("{now}-{number}")).filter(admit).count()
         };
-        assert_eq!(
-            [admitted("acme", now), admitted("acme", now), admitted("globex", now)],
-            [50, 0, 50]
-        );
-        assert_eq!(admitted("acme", now + PERIOD), 50);
+        assert_eq!([admitted("acme", now, ""), admitted("globex", now, "")], [20, 20]);
+        let later = now + Duration::from_secs(23 * 3600);
+        assert_eq!(admitted("acme", later, ""), 0);
+        assert_eq!(admitted("acme", later, &format!("{now}-3")), 1);
+        assert_eq!(admitted("acme", now + PERIOD, ""), 20);
     }
 }
