@@ -54,6 +54,17 @@ type AddWebhookResponse struct {
 	Webhook *Webhook `json:"webhook,omitzero"`
 }
 
+type AnswerInvitationRequest struct {
+	// False declines the invitation.
+	Accept bool `json:"accept,omitzero"`
+	// The tenant that has invited her.
+	Tenant string `json:"tenant,omitzero"`
+	// The token of her session.
+	Token string `json:"token,omitzero"`
+}
+
+type AnswerInvitationResponse struct{}
+
 // An API key: the bearer token of gRPC, and the password of SMTP submission.
 type APIKey struct {
 	// Not set for a key in the configuration.
@@ -627,6 +638,8 @@ type Event struct {
 	Hop *Hop `json:"hop,omitzero"`
 	// `<job_id>:<attempt>:<kind>`.
 	ID string `json:"id,omitzero"`
+	// For EVENT_KIND_COMPLAINED: whether DKIM or SPF proves that the report is from a feedback loop of the recipient's provider.
+	IsAuthenticated bool `json:"is_authenticated,omitzero"`
 	// For EVENT_KIND_BOUNCED: whether the address does not exist any more, and so is suppressed.
 	IsDeadAddress bool `json:"is_dead_address,omitzero"`
 	// Whether the recipient was erased.
@@ -649,6 +662,8 @@ type Event struct {
 	Reply *Reply `json:"reply,omitzero"`
 	// The id of the report that caused the event: a bounce by mail, or a complaint.
 	ReportID string `json:"report_id,omitzero"`
+	// For EVENT_KIND_COMPLAINED: the From address of the report.
+	Reporter string `json:"reporter,omitzero"`
 	// The envelope sender, if it gets bounce mail.
 	Sender string `json:"sender,omitzero"`
 	// For EVENT_KIND_SUPPRESSED: why the recipient is on the suppression list.
@@ -1201,6 +1216,16 @@ type ListGuardPoliciesResponse struct {
 	DefaultInForce *GuardPolicy `json:"default_in_force,omitzero"`
 	// As they were set.
 	Policies []GuardPolicy `json:"policies,omitzero"`
+}
+
+type ListInvitationsRequest struct {
+	// The token of her session.
+	Token string `json:"token,omitzero"`
+}
+
+type ListInvitationsResponse struct {
+	// Oldest first.
+	Invitations []User `json:"invitations,omitzero"`
 }
 
 type ListKeysParams struct {
@@ -2312,7 +2337,7 @@ type Suppression struct {
 	Reason SuppressionReason `json:"reason,omitzero"`
 	// The address, or `*@example.com` for a whole domain.
 	Recipient string `json:"recipient,omitzero"`
-	// The first 8 bytes of the SHA-256 of the address in lower case.
+	// The first 8 bytes of the SHA-256 of the address, with A to Z in lower case.
 	RecipientKey []byte `json:"recipient_key,omitzero"`
 	// When it was removed.
 	RemovedAt time.Time `json:"removed_at,omitzero"`
@@ -2569,9 +2594,11 @@ type UseLoginLinkRequest struct {
 
 // A person in one tenant.
 type User struct {
-	// When she joined the tenant.
+	// When she was added to the tenant.
 	AddedAt time.Time `json:"added_at,omitzero"`
-	// Not set if she has not logged in since then.
+	// Whether she has yet to accept the role.
+	IsInvited bool `json:"is_invited,omitzero"`
+	// Not set if she has not logged in since then, or is only invited.
 	LastLoginAt time.Time `json:"last_login_at,omitzero"`
 	Role        Role      `json:"role,omitzero"`
 	Tenant      string    `json:"tenant,omitzero"`
@@ -2908,6 +2935,11 @@ func (c *Client) GetLoginMethods(ctx context.Context) (*LoginMethods, error) {
 	return call[LoginMethods](ctx, c, "GET", "/v1/login", struct{}{})
 }
 
+// AnswerInvitation accepts or declines an invitation.
+func (c *Client) AnswerInvitation(ctx context.Context, fields AnswerInvitationRequest) (*AnswerInvitationResponse, error) {
+	return call[AnswerInvitationResponse](ctx, c, "POST", "/v1/login/answer-invitation", fields)
+}
+
 // BeginSingleSignOn begins a login by OpenID Connect.
 func (c *Client) BeginSingleSignOn(ctx context.Context, fields BeginSingleSignOnRequest) (*SingleSignOn, error) {
 	return call[SingleSignOn](ctx, c, "POST", "/v1/login/begin-sso", fields)
@@ -2916,6 +2948,11 @@ func (c *Client) BeginSingleSignOn(ctx context.Context, fields BeginSingleSignOn
 // FinishSingleSignOn checks the provider's answer, and begins a session.
 func (c *Client) FinishSingleSignOn(ctx context.Context, fields FinishSingleSignOnRequest) (*LoginSession, error) {
 	return call[LoginSession](ctx, c, "POST", "/v1/login/finish-sso", fields)
+}
+
+// ListInvitations returns the invitations that the person of a session has not answered.
+func (c *Client) ListInvitations(ctx context.Context, fields ListInvitationsRequest) iter.Seq2[User, error] {
+	return pages[User](ctx, c, "/v1/login/list-invitations", fields, "invitations")
 }
 
 // SendLoginLink mails a link to a person.

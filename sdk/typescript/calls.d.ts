@@ -45,6 +45,18 @@ export interface AddWebhookResponse {
   webhook: Webhook | null;
 }
 
+export interface AnswerInvitationRequest {
+  /** False declines the invitation. */
+  accept?: boolean;
+  /** The tenant that has invited her. */
+  tenant?: string;
+  /** The token of her session. */
+  token?: string;
+}
+
+export interface AnswerInvitationResponse {
+}
+
 /** An API key: the bearer token of gRPC, and the password of SMTP submission. */
 export interface ApiKey {
   /** Not set for a key in the configuration. */
@@ -532,6 +544,8 @@ export interface Event {
   hop: Hop | null;
   /** `<job_id>:<attempt>:<kind>`. */
   id: string;
+  /** For EVENT_KIND_COMPLAINED: whether DKIM or SPF proves that the report is from a feedback loop of the recipient's provider. */
+  is_authenticated: boolean;
   /** For EVENT_KIND_BOUNCED: whether the address does not exist any more, and so is suppressed. */
   is_dead_address: boolean;
   /** Whether the recipient was erased. */
@@ -554,6 +568,8 @@ export interface Event {
   reply: Reply | null;
   /** The id of the report that caused the event: a bounce by mail, or a complaint. */
   report_id: string;
+  /** For EVENT_KIND_COMPLAINED: the From address of the report. */
+  reporter: string;
   /** The envelope sender, if it gets bounce mail. */
   sender: string;
   /** For EVENT_KIND_SUPPRESSED: why the recipient is on the suppression list. */
@@ -1022,6 +1038,16 @@ export interface ListGuardPoliciesResponse {
   default_in_force: GuardPolicy | null;
   /** As they were set. */
   policies: Array<GuardPolicy>;
+}
+
+export interface ListInvitationsRequest {
+  /** The token of her session. */
+  token?: string;
+}
+
+export interface ListInvitationsResponse {
+  /** Oldest first. */
+  invitations: Array<User>;
 }
 
 export interface ListKeysParams {
@@ -2076,7 +2102,7 @@ export interface Suppression {
   reason: SuppressionReason | null;
   /** The address, or `*@example.com` for a whole domain. */
   recipient: string;
-  /** The first 8 bytes of the SHA-256 of the address in lower case. */
+  /** The first 8 bytes of the SHA-256 of the address, with A to Z in lower case. */
   recipient_key: string;
   /** When it was removed. */
   removed_at: string | null;
@@ -2299,9 +2325,11 @@ export interface UseLoginLinkRequest {
 
 /** A person in one tenant. */
 export interface User {
-  /** When she joined the tenant. */
+  /** When she was added to the tenant. */
   added_at: string | null;
-  /** Not set if she has not logged in since then. */
+  /** Whether she has yet to accept the role. */
+  is_invited: boolean;
+  /** Not set if she has not logged in since then, or is only invited. */
   last_login_at: string | null;
   role: Role | null;
   tenant: string;
@@ -2521,10 +2549,14 @@ export declare class Calls {
   listEventsPage(fields?: ListEventsParams): Promise<ListEventsResponse>;
   /** Returns the ways to log in that this installation has. */
   getLoginMethods(): Promise<LoginMethods>;
+  /** Accepts or declines an invitation. */
+  answerInvitation(fields?: AnswerInvitationRequest): Promise<AnswerInvitationResponse>;
   /** Begins a login by OpenID Connect. */
   beginSingleSignOn(fields?: BeginSingleSignOnRequest): Promise<SingleSignOn>;
   /** Checks the provider's answer, and begins a session. */
   finishSingleSignOn(fields?: FinishSingleSignOnRequest): Promise<LoginSession>;
+  /** Returns the invitations that the person of a session has not answered. */
+  listInvitations(fields?: ListInvitationsRequest): AsyncGenerator<User>;
   /** Mails a link to a person. */
   sendLoginLink(fields?: SendLoginLinkRequest): Promise<SendLoginLinkResponse>;
   /** Uses up a link, and begins a session. */

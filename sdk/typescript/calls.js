@@ -36,8 +36,10 @@ export class Calls extends Transport {
   listEvents(fields) { return this._pages(`/v1/log/events`, fields, "events"); }
   listEventsPage(fields) { return this._call("GET", `/v1/log/events`, fields); }
   getLoginMethods(fields) { return this._call("GET", `/v1/login`, fields); }
+  answerInvitation(fields) { return this._call("POST", `/v1/login/answer-invitation`, fields); }
   beginSingleSignOn(fields) { return this._call("POST", `/v1/login/begin-sso`, fields); }
   finishSingleSignOn(fields) { return this._call("POST", `/v1/login/finish-sso`, fields); }
+  listInvitations(fields) { return this._pages(`/v1/login/list-invitations`, fields, "invitations"); }
   sendLoginLink(fields) { return this._call("POST", `/v1/login/send-link`, fields); }
   useLoginLink(fields) { return this._call("POST", `/v1/login/use-link`, fields); }
   cancelMessages(fields) { return this._call("POST", `/v1/messages/cancel`, fields); }

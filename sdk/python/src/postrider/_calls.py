@@ -141,6 +141,10 @@ class Calls(Transport):
         """Returns the ways to log in that this installation has."""
         return self._call("GET", "/v1/login", {})
 
+    def answer_invitation(self, **fields: Unpack[types.AnswerInvitationRequest]) -> types.AnswerInvitationResponse:
+        """Accepts or declines an invitation."""
+        return self._call("POST", "/v1/login/answer-invitation", fields)
+
     def begin_single_sign_on(self, **fields: Unpack[types.BeginSingleSignOnRequest]) -> types.SingleSignOn:
         """Begins a login by OpenID Connect."""
         return self._call("POST", "/v1/login/begin-sso", fields)
@@ -148,6 +152,10 @@ class Calls(Transport):
     def finish_single_sign_on(self, **fields: Unpack[types.FinishSingleSignOnRequest]) -> types.LoginSession:
         """Checks the provider's answer, and begins a session."""
         return self._call("POST", "/v1/login/finish-sso", fields)
+
+    def list_invitations(self, **fields: Unpack[types.ListInvitationsRequest]) -> Iterator[types.User]:
+        """Returns the invitations that the person of a session has not answered."""
+        return self._pages("/v1/login/list-invitations", fields, "invitations")
 
     def send_login_link(self, **fields: Unpack[types.SendLoginLinkRequest]) -> types.SendLoginLinkResponse:
         """Mails a link to a person."""

@@ -38,6 +38,15 @@ AddWebhookResponse = TypedDict("AddWebhookResponse", {
     "webhook": "Webhook | None",
 })
 
+AnswerInvitationRequest = TypedDict("AnswerInvitationRequest", {
+    "accept": "bool",
+    "tenant": "str",
+    "token": "str",
+}, total=False)
+
+AnswerInvitationResponse = TypedDict("AnswerInvitationResponse", {
+})
+
 # An API key: the bearer token of gRPC, and the password of SMTP submission.
 ApiKey = TypedDict("ApiKey", {
     "created_at": "str | None",
@@ -388,6 +397,7 @@ Event = TypedDict("Event", {
     "from_domain": "str",
     "hop": "Hop | None",
     "id": "str",
+    "is_authenticated": "bool",
     "is_dead_address": "bool",
     "is_erased": "bool",
     "job_id": "str",
@@ -402,6 +412,7 @@ Event = TypedDict("Event", {
     "recipient_key": "str",
     "reply": "Reply | None",
     "report_id": "str",
+    "reporter": "str",
     "sender": "str",
     "suppression_reason": "SuppressionReason | None",
     "suspended_by": "str",
@@ -731,6 +742,14 @@ ListEventsResponse = TypedDict("ListEventsResponse", {
 ListGuardPoliciesResponse = TypedDict("ListGuardPoliciesResponse", {
     "default_in_force": "GuardPolicy | None",
     "policies": "list[GuardPolicy]",
+})
+
+ListInvitationsRequest = TypedDict("ListInvitationsRequest", {
+    "token": "str",
+}, total=False)
+
+ListInvitationsResponse = TypedDict("ListInvitationsResponse", {
+    "invitations": "list[User]",
 })
 
 ListKeysParams = TypedDict("ListKeysParams", {
@@ -1664,6 +1683,7 @@ UseLoginLinkRequest = TypedDict("UseLoginLinkRequest", {
 # A person in one tenant.
 User = TypedDict("User", {
     "added_at": "str | None",
+    "is_invited": "bool",
     "last_login_at": "str | None",
     "role": "Role | None",
     "tenant": "str",
