@@ -101,6 +101,33 @@ func TestImagesNameTheirRegistry(t *testing.T) {
 	}
 }
 
+// On nodes that lack the label of one spread constraint, the scheduler ignores all of them (kubernetes#102136).
+func TestReplicasSpreadOverNodesWithoutZones(t *testing.T) {
+	for _, name := range []string{"postrider-ingest", "postrider-nats"} {
+		pod := workloadNamed(t, mustRender(t, ""), name).template
+		spread := pod.Spec.TopologySpreadConstraints
+		if len(spread) != 1 || spread[0].TopologyKey != core.LabelHostname {
+			t.Errorf("%s has the constraints %v", name, spread)
+		}
+		byZone := pod.Spec.Affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution[0].PodAffinityTerm
+		component := "app.kubernetes.io/component"
+		if byZone.TopologyKey != core.LabelTopologyZone || byZone.LabelSelector.MatchLabels[component] != pod.Labels[component] {
+			t.Errorf("%s prefers %v", name, byZone)
+		}
+	}
+}
+
+func TestTemporaryFilesHaveOneVolume(t *testing.T) {
+	own := "extraVolumes: [{ name: own, emptyDir: {} }]\nextraVolumeMounts: [{ name: own, mountPath: /tmp }]"
+	for _, values := range []string{"", own} {
+		mounts := workloadNamed(t, mustRender(t, values), "postrider-ingest").template.Spec.Containers[0].VolumeMounts
+		atTmp := slices.DeleteFunc(mounts, func(mount core.VolumeMount) bool { return mount.MountPath != "/tmp" })
+		if len(atTmp) != 1 || atTmp[0].ReadOnly {
+			t.Errorf("with %q, /tmp has %v", values, atTmp)
+		}
+	}
+}
+
 func TestNATSServersHaveTheirOwnNodes(t *testing.T) {
 	affinity := func(values string) *core.Affinity {
 		return workloadNamed(t, mustRender(t, values), "postrider-nats").template.Spec.Affinity
@@ -110,7 +137,10 @@ func TestNATSServersHaveTheirOwnNodes(t *testing.T) {
 	if len(terms) != 2 || terms[1].TopologyKey != core.LabelHostname || terms[1].LabelSelector.MatchLabels["app.kubernetes.io/component"] != "nats" {
 		t.Errorf("want the user's term and the chart's: %v", terms)
 	}
-	if affinity("nats: { replicas: 3 }") == nil || affinity("nats: { replicas: 3, shareNodes: true }") != nil || affinity("") != nil {
+	isRequired := func(values string) bool {
+		return len(affinity(values).PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution) > 0
+	}
+	if !isRequired("nats: { replicas: 3 }") || isRequired("nats: { replicas: 3, shareNodes: true }") || isRequired("") {
 		t.Error("only a cluster without shareNodes needs anti-affinity")
 	}
 }

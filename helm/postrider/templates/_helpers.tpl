@@ -68,20 +68,14 @@ group: {{ . }}
 {{- range .root.Values.extraEnv }}{{ if eq .name $.name }}true{{ end }}{{ end -}}
 {{- end -}}
 
-{{/* Keeps the pods of a component apart where there is room: first by zone, then by node. */}}
-{{- define "postrider.spread" -}}
-{{- range $key := list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
-- topologyKey: {{ $key }}
-  maxSkew: 1
-  whenUnsatisfiable: ScheduleAnyway
-  labelSelector:
-    matchLabels:
-      {{- include "postrider.selector" $ | nindent 6 }}
-{{- end }}
-{{- end -}}
-
-{{/* Where the pods of a component may run, from its block of values. */}}
+{{/*
+Where the pods of a component may run, from its block of values. Where there is room, they keep apart by node and by zone.
+Zones are no spread constraint: on nodes without a zone label, the scheduler would then ignore all constraints.
+*/}}
 {{- define "postrider.scheduling" -}}
+{{- $own := dict "matchLabels" (include "postrider.selector" . | fromYaml) }}
+{{- $byZone := dict "weight" 100 "podAffinityTerm" (dict "topologyKey" "topology.kubernetes.io/zone" "labelSelector" $own) }}
+{{- $apart := dict "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $byZone)) }}
 {{- with .values.nodeSelector }}
 nodeSelector:
   {{- toYaml . | nindent 2 }}
@@ -90,15 +84,17 @@ nodeSelector:
 tolerations:
   {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- with .values.affinity }}
 affinity:
-  {{- toYaml . | nindent 2 }}
-{{- end }}
+  {{- mergeOverwrite $apart (.values.affinity | default dict | deepCopy) | toYaml | nindent 2 }}
 {{- with .values.priorityClassName }}
 priorityClassName: {{ . }}
 {{- end }}
 topologySpreadConstraints:
-  {{- include "postrider.spread" . | trim | nindent 2 }}
+  - topologyKey: kubernetes.io/hostname
+    maxSkew: 1
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      {{- toYaml $own | nindent 6 }}
 {{- end -}}
 
 {{/* Lets no more than one pod of a component be evicted at a time. One that is alone has none: it would block every drain of its node. */}}
