@@ -102,6 +102,8 @@ spec:
     - name: config
       secret:
         secretName: {{ include "postrider.fullname" .root }}{{ if .ownConfig }}-{{ .component }}{{ end }}
+    - name: scratch
+      emptyDir: {}
     {{- /* Numbered, because a Secret's name may have dots and be longer than a volume's. */}}
     {{- range $number, $_ := $values.secrets }}
     - name: secret-{{ $number }}
@@ -149,6 +151,13 @@ volumeMounts:
   - name: config
     mountPath: /etc/postrider
     readOnly: true
+  {{- $mounted := list }}
+  {{- range .Values.extraVolumeMounts }}{{ $mounted = append $mounted .mountPath }}{{ end }}
+  {{- if not (has "/tmp" $mounted) }}
+  # Commands such as `postrider verify` write temporary files.
+  - name: scratch
+    mountPath: /tmp
+  {{- end }}
   {{- range $number, $_ := .Values.secrets }}
   - name: secret-{{ $number }}
     mountPath: /etc/postrider-secrets/{{ . }}
