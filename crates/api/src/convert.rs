@@ -1,6 +1,6 @@
 //! Small values: classes, times, replies, bounce classes, status codes.
 
-use model::{BounceClass, Class, Reply, Timestamp};
+use model::{BounceClass, Class, ObeyedSuppressions, Reply, Timestamp};
 use tonic::Code;
 use tonic::codegen::http::StatusCode;
 
@@ -17,6 +17,18 @@ pub fn class_from_wire(number: i32) -> Option<Class> {
 /// Like [`class_from_wire`], but `None` also if it is unspecified.
 pub fn named_class(number: i32) -> Option<Class> {
     class_from_wire(number).filter(|_| number != i32::from(v1::Class::Unspecified))
+}
+
+/// Converts the suppressions that a message obeys from the wire.
+pub fn obeyed_from_wire(wire: Option<v1::ObeyedSuppressions>) -> ObeyedSuppressions {
+    let v1::ObeyedSuppressions { complaints, unsubscribes } = wire.unwrap_or_default();
+    ObeyedSuppressions { complaints, unsubscribes }
+}
+
+/// Converts the suppressions that a message obeys to the wire. `None` if there are none.
+pub fn obeyed_to_wire(obeyed: ObeyedSuppressions) -> Option<v1::ObeyedSuppressions> {
+    let ObeyedSuppressions { complaints, unsubscribes } = obeyed;
+    (complaints || unsubscribes).then_some(v1::ObeyedSuppressions { complaints, unsubscribes })
 }
 
 /// Converts a class to the wire.

@@ -9,7 +9,10 @@ use model::{
 };
 use prost::Message as _;
 
-use crate::convert::{class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire};
+use crate::convert::{
+    class_from_wire, class_to_wire, obeyed_from_wire, obeyed_to_wire, timestamp_from_wire,
+    timestamp_to_wire,
+};
 use crate::internal;
 
 /// The newest version of the job's schema that this build reads.
@@ -81,6 +84,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         sender: job.sender.as_ref().map(ToString::to_string).unwrap_or_default(),
         recipient: job.recipient.to_string(),
         recipient_key: Bytes::copy_from_slice(&job.recipient_key.to_bytes()),
+        obeyed_suppressions: obeyed_to_wire(job.obeyed_suppressions),
         attempt: job.attempt,
         accepted_at: Some(timestamp_to_wire(job.accepted_at)),
         send_at: job.send_at.map(timestamp_to_wire),
@@ -165,6 +169,7 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         from_domain,
         recipient_key: RecipientKey::from_bytes(exactly(&wire.recipient_key, "recipient_key")?),
         recipient,
+        obeyed_suppressions: obeyed_from_wire(wire.obeyed_suppressions),
         attempt: wire.attempt,
         accepted_at: time(&wire.accepted_at).ok_or(Field("accepted_at"))?,
         send_at: time(&wire.send_at),
@@ -243,7 +248,7 @@ fn dsn_from_wire(dsn: internal::Dsn) -> Dsn {
 
 #[cfg(test)]
 mod tests {
-    use model::{Class, Timestamp};
+    use model::{Class, ObeyedSuppressions, Timestamp};
 
     use super::*;
 
@@ -259,6 +264,7 @@ mod tests {
             from_domain: "shop.example".parse().unwrap(),
             recipient: "ann@example.com".parse().unwrap(),
             recipient_key: RecipientKey::of(&"ann@example.com".parse().unwrap()),
+            obeyed_suppressions: ObeyedSuppressions { complaints: true, unsubscribes: false },
             attempt: 3,
             accepted_at: Timestamp::from_second(1_700_000_000).unwrap(),
             send_at: None,

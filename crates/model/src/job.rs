@@ -12,7 +12,8 @@ use jiff::Timestamp;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::{
-    Address, Domain, JobId, MessageId, MessageSummary, Packing, PoolName, RecipientKey, Tenant,
+    Address, Domain, JobId, MessageId, MessageSummary, ObeyedSuppressions, Packing, PoolName,
+    RecipientKey, Tenant,
 };
 
 /// The class of a message. The two classes never share a queue.
@@ -122,6 +123,8 @@ pub struct Job {
     pub recipient: Address,
     /// The key of the recipient in the suppression list.
     pub recipient_key: RecipientKey,
+    /// The suppressions of bulk mail that stop the job, even if it is transactional.
+    pub obeyed_suppressions: ObeyedSuppressions,
     /// The number of completed attempts.
     pub attempt: u32,
     /// When it was accepted.

@@ -62,8 +62,8 @@ pub use problem::{Problem, Severity};
 pub use provider::{Path, Provider, Source};
 pub use sabotage::Sabotage;
 pub use suppression::{
-    Arrival, RecipientEvent, ShardId, SoftBounce, SoftBounces, Suppression, SuppressionOrigin,
-    SuppressionReason, SuppressionScope, SuppressionShard,
+    Arrival, ObeyedSuppressions, RecipientEvent, ShardId, SoftBounce, SoftBounces, Suppression,
+    SuppressionOrigin, SuppressionReason, SuppressionScope, SuppressionShard,
 };
 pub use tenant::{NameError, Tenant};
 pub use terminal::{

@@ -52,6 +52,22 @@ impl fmt::Display for SuppressionReason {
     }
 }
 
+/// The suppressions of bulk mail that also stop a transactional message.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ObeyedSuppressions {
+    /// Those for a complaint.
+    pub complaints: bool,
+    /// Those for an unsubscribe, or any other reason.
+    pub unsubscribes: bool,
+}
+
+impl ObeyedSuppressions {
+    /// Whether they include a suppression of bulk mail for this `reason`.
+    pub fn includes(self, reason: SuppressionReason) -> bool {
+        if reason == SuppressionReason::Complaint { self.complaints } else { self.unsubscribes }
+    }
+}
+
 /// The origin of a suppression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SuppressionOrigin {

@@ -71,11 +71,12 @@ impl Hasher {
         }
         marks.extend(shard.soft_bounces.iter().map(|known| note(known.recipient_key, COUNTED)));
         marks.extend(unnamed(shard).map(|known| note(known.recipient_key, UNNAMED)));
-        // Several records can suppress the same mail. The one that lasts longest decides, and then the oldest.
+        // Several records can suppress the same mail. The one that lasts longest comes first, and then the oldest.
         marks.sort_unstable_by_key(|mark| {
             (mark.key, mark.is_note(), mark.end() != 0, Reverse(mark.end()), mark.since)
         });
-        marks.dedup_by_key(|mark| mark.key);
+        // Each reason keeps its mark, because a message can obey complaints but not unsubscribes.
+        marks.dedup_by(|later, first| later.key == first.key && later.is_note());
         marks.into()
     }
 }

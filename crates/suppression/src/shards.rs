@@ -66,9 +66,15 @@ impl Shard {
         }
     }
 
-    fn mark(&self, key: u64) -> Option<Mark> {
-        let place = self.marks.binary_search_by_key(&key, |mark| mark.key).ok()?;
-        Some(self.marks[place])
+    fn marks_with(&self, key: u64) -> impl Iterator<Item = Mark> {
+        let first = self.marks.partition_point(|mark| mark.key < key);
+        self.marks[first..].iter().copied().take_while(move |mark| mark.key == key)
+    }
+
+    /// The keys that `other` lacks, each once.
+    fn keys_not_in(&self, other: &Self) -> impl Iterator<Item = u64> {
+        let keys = self.marks.chunk_by(|one, next| one.key == next.key).map(|marks| marks[0].key);
+        keys.filter(|key| other.marks_with(*key).next().is_none())
     }
 }
 
@@ -80,11 +86,11 @@ impl Shards {
         if new.revision < old.revision {
             return;
         }
-        for gone in old.marks.iter().filter(|mark| new.mark(mark.key).is_none()) {
-            self.index.remove(gone.key, slot);
+        for gone in old.keys_not_in(&new) {
+            self.index.remove(gone, slot);
         }
-        for added in new.marks.iter().filter(|mark| old.mark(mark.key).is_none()) {
-            self.index.insert(added.key, slot);
+        for added in new.keys_not_in(old) {
+            self.index.insert(added, slot);
         }
         match new.unnamed_since {
             Some(since) => self.unnamed.insert(new.id.clone(), since),
@@ -108,7 +114,7 @@ impl Shards {
     /// The marks with `key`, and their shards.
     pub(crate) fn find(&self, key: u64) -> impl Iterator<Item = (&Shard, Mark)> {
         let shards = self.index.slots(key).map(|slot| &self.slots[slot as usize]);
-        shards.filter_map(move |shard| Some((shard, shard.mark(key)?)))
+        shards.flat_map(move |shard| shard.marks_with(key).map(move |mark| (shard, mark)))
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Shard> {

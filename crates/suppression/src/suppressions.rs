@@ -7,8 +7,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use model::{
-    Class, Domain, Job, RecipientKey, ShardId, SuppressionReason, SuppressionScope,
-    SuppressionShard, Tenant, Timestamp,
+    Class, Domain, Job, ObeyedSuppressions, RecipientKey, ShardId, SuppressionReason,
+    SuppressionScope, SuppressionShard, Tenant, Timestamp,
 };
 use parking_lot::RwLock;
 
@@ -27,6 +27,8 @@ pub struct Mail<'a> {
     pub tenant: &'a Tenant,
     /// Transactional or bulk.
     pub class: Class,
+    /// The suppressions of bulk mail that stop it, even if it is transactional.
+    pub obeyed: ObeyedSuppressions,
     /// Its mailing list, case-insensitive; may be empty.
     pub list: &'a str,
     /// The recipient.
@@ -41,6 +43,7 @@ impl<'a> Mail<'a> {
         Self {
             tenant: &job.tenant,
             class: job.class,
+            obeyed: job.obeyed_suppressions,
             list: &job.labels.list,
             recipient: job.recipient_key,
             domain: job.destination(),
@@ -99,15 +102,21 @@ impl Suppressions {
         if shards.marks == 0 {
             return None;
         }
-        let bulk = (mail.class == Class::Bulk).then_some(BULK);
+        let obeyed = match mail.class {
+            Class::Bulk => ObeyedSuppressions { complaints: true, unsubscribes: true },
+            Class::Transactional => mail.obeyed,
+        };
+        let bulk = (obeyed != ObeyedSuppressions::default()).then_some(BULK);
         let list = mail.list.to_lowercase();
         let list = (!list.is_empty()).then_some(list.as_bytes());
         let scopes = [Some(ALL), bulk, list];
         let find = |recipient| {
             [Some(mail.tenant), None].into_iter().find_map(|tenant| {
-                let scopes = scopes.into_iter().flatten();
-                let keys = scopes.map(|scope| self.hasher.key(tenant, recipient, scope));
-                keys.flat_map(|key| shards.find(key)).find_map(|(_, mark)| mark.suppressed(now))
+                scopes.into_iter().flatten().find_map(|scope| {
+                    let marks = shards.find(self.hasher.key(tenant, recipient, scope));
+                    let mut in_force = marks.filter_map(|(_, mark)| mark.suppressed(now));
+                    in_force.find(|found| scope != BULK || obeyed.includes(found.reason))
+                })
             })
         };
         find(mail.recipient).or_else(|| {

@@ -2,8 +2,9 @@ mod places;
 
 use expect_test::{Expect, expect};
 use model::{
-    BounceClass, Class, EventKind, RecipientEvent, RecipientKey, ShardId, Suppression,
-    SuppressionOrigin, SuppressionReason, SuppressionScope, SuppressionShard, Tenant, Timestamp,
+    BounceClass, Class, EventKind, ObeyedSuppressions, RecipientEvent, RecipientKey, ShardId,
+    Suppression, SuppressionOrigin, SuppressionReason, SuppressionScope, SuppressionShard, Tenant,
+    Timestamp,
 };
 
 use crate::shard::Removal;
@@ -77,6 +78,7 @@ fn stopped(
     let mail = Mail {
         tenant: &tenant,
         class,
+        obeyed: ObeyedSuppressions::default(),
         list,
         recipient: ann(),
         domain: &"b.example".parse().unwrap(),
@@ -142,6 +144,31 @@ fn each_event_stops_its_own_mail() {
             cancelled: nothing
         "#]],
     );
+}
+
+#[test]
+fn transactional_mail_obeys_the_suppressions_that_it_names() {
+    use SuppressionReason::{Complaint, Unsubscribe};
+    let left = event(EventKind::Unsubscribed, day(0));
+    let left_a_list = RecipientEvent { list: "news".into(), ..left.clone() };
+    let complained = event(EventKind::Complained, day(1));
+    // The reasons for mail that obeys nothing, complaints, and unsubscribes.
+    let reasons = |events: &[RecipientEvent]| {
+        [(false, false), (true, false), (false, true)].map(|(complaints, unsubscribes)| {
+            let mail = Mail {
+                tenant: &acme(),
+                class: Class::Transactional,
+                obeyed: ObeyedSuppressions { complaints, unsubscribes },
+                list: "",
+                recipient: ann(),
+                domain: &"b.example".parse().unwrap(),
+            };
+            known(&all(events)).find(&mail, day(2)).map(|found| found.reason)
+        })
+    };
+    assert_eq!(reasons(&[left.clone(), left_a_list.clone()]), [None, None, Some(Unsubscribe)]);
+    assert_eq!(reasons(&[complained.clone(), left_a_list]), [None, Some(Complaint), None]);
+    assert_eq!(reasons(&[left, complained]), [None, Some(Complaint), Some(Unsubscribe)]);
 }
 
 #[test]

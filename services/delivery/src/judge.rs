@@ -346,6 +346,7 @@ pub(crate) mod tests {
             is_tracked: false,
             values: Vec::new(),
             postponed_for: None,
+            obeyed_suppressions: model::ObeyedSuppressions::default(),
             summary: std::sync::Arc::default(),
         }
     }

@@ -179,6 +179,7 @@ impl Acceptor {
         key: Option<&KeyName>,
     ) -> Result<SubmitRequest, Refusal> {
         let max_recipients = self.config.max_recipients;
+        let requested_class = request.class;
         let read = move |request| with_envelope(with_options(request)?, max_recipients);
         let mut request = match origin {
             Origin::Api => self.compute(tenant, request, read).await?,
@@ -192,6 +193,10 @@ impl Acceptor {
             && let Some(class) = key.default_class
         {
             request.set_class(api::class_to_wire(class));
+        }
+        // A dialect sets this field for its clients, who can opt out only by naming the class.
+        if request.class != requested_class {
+            request.obeyed_suppressions = None;
         }
         Ok(request)
     }

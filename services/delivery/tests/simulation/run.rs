@@ -295,6 +295,7 @@ fn job(
         is_tracked: false,
         values: Vec::new(),
         postponed_for: None,
+        obeyed_suppressions: model::ObeyedSuppressions::default(),
         summary: Arc::default(),
         packing: Packing::Plain,
         body: Body::Inline(body),

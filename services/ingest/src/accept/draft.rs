@@ -13,7 +13,7 @@ use api::v1::{MessageTracking, SubmitRequest, submit_request::Content};
 use bytes::Bytes;
 use model::{
     Address, Body, Class, Domain, Event, EventKind, Job, JobId, Labels, MessageId, MessageSummary,
-    Packing, PoolName, RecipientKey, Tenant, Timestamp,
+    ObeyedSuppressions, Packing, PoolName, RecipientKey, Tenant, Timestamp,
 };
 use suppression::Mail;
 
@@ -44,6 +44,7 @@ pub(crate) struct Draft {
     pub(crate) tenant: Tenant,
     pub(crate) idempotency: Option<Idempotency>,
     pub(crate) class: Class,
+    pub(crate) obeyed_suppressions: ObeyedSuppressions,
     /// The reverse-path; `None` is the null one.
     pub(crate) sender: Option<Address>,
     /// The domain in From.
@@ -145,6 +146,7 @@ impl Draft {
                 tenant: tenant.clone(),
                 idempotency,
                 class: class?,
+                obeyed_suppressions: api::obeyed_from_wire(request.obeyed_suppressions),
                 sender: sender?,
                 author: content.from.domain().clone(),
                 pool: pool?,
@@ -197,6 +199,7 @@ impl Draft {
         Mail {
             tenant: &self.tenant,
             class: self.class,
+            obeyed: self.obeyed_suppressions,
             list: &self.labels.list,
             recipient: RecipientKey::of(recipient),
             domain: recipient.domain(),
@@ -265,6 +268,7 @@ impl Draft {
             sender: self.sender.clone(),
             recipient: recipient.clone(),
             recipient_key: RecipientKey::of(recipient),
+            obeyed_suppressions: self.obeyed_suppressions,
             attempt: 0,
             accepted_at: self.accepted_at,
             send_at: self.send_at,

@@ -109,6 +109,7 @@ fn options(draft: &Draft) -> ContentOptions {
         tracks_opens: draft.tracking.opens,
         tracks_clicks: draft.tracking.clicks,
         tracks_anonymously: draft.tracking.anonymous,
+        obeyed_suppressions: api::obeyed_to_wire(draft.obeyed_suppressions),
     }
 }
 

@@ -171,6 +171,7 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         send_at: send_at(args)?.map(api::timestamp_to_wire),
         require_tls: args.require_tls,
         dry_run: args.dry_run,
+        obeyed_suppressions: None,
         tracking: args.track,
         personalizations: Vec::new(),
         default_values: BTreeMap::new(),

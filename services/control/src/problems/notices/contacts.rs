@@ -70,6 +70,7 @@ impl Contacts {
         let notice = Mail {
             tenant: &Tenant::operator(),
             class: Class::Transactional,
+            obeyed: model::ObeyedSuppressions::default(),
             list: "",
             recipient: RecipientKey::of(contact),
             domain: contact.domain(),

@@ -100,6 +100,7 @@ fn submission(
         idempotency_key,
         require_tls: options.require_tls,
         pool: options.pool,
+        obeyed_suppressions: options.obeyed_suppressions,
         tracking: Some(MessageTracking {
             opens: options.tracks_opens,
             clicks: options.tracks_clicks,
