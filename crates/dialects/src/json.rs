@@ -13,6 +13,8 @@ use serde_json::{Map, Value};
 use crate::{Error, Weight};
 
 const BODY: &str = "body";
+/// The only list of numbers that is not a file. It changes only SendGrid's unsubscribe page, so it is skipped.
+const NOT_A_FILE: &str = "groups_to_display";
 
 /// A value with its place in the request.
 pub(crate) struct Field {
@@ -199,8 +201,12 @@ impl<'de> Visitor<'de> for Compacting {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut fields = Map::new();
-        while let Some((name, Compact(value))) = map.next_entry()? {
-            fields.insert(name, value);
+        while let Some(name) = map.next_key::<String>()? {
+            if name == NOT_A_FILE {
+                map.next_value::<de::IgnoredAny>()?;
+            } else {
+                fields.insert(name, map.next_value::<Compact>()?.0);
+            }
         }
         Ok(fields.into())
     }

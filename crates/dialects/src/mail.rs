@@ -4,7 +4,7 @@ pub(crate) mod outcome;
 
 use std::collections::{BTreeSet, HashMap};
 
-use api::v1::{HeaderField, MessageParts, SubmitBatchRequest, SubmitRequest};
+use api::v1::{HeaderField, MessageParts, ObeyedSuppressions, SubmitBatchRequest, SubmitRequest};
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use data_encoding::{BASE64_NOPAD, HEXLOWER};
@@ -20,6 +20,10 @@ const GENERATED: [&str; 5] =
     ["Date", "MIME-Version", "Content-Type", "Content-Transfer-Encoding", "Return-Path"];
 /// A longer text is no address. It is refused before it is parsed.
 const MAX_ADDRESS_BYTES: usize = 32 << 10;
+
+/// What Resend and SES apply to every mail, besides bounces. Their unsubscribes belong to contact lists.
+pub(crate) const COMPLAINTS: ObeyedSuppressions =
+    ObeyedSuppressions { complaints: true, unsubscribes: false };
 
 /// The request with only this message.
 pub(crate) fn single(message: SubmitRequest) -> SubmitBatchRequest {
@@ -58,6 +62,11 @@ pub(crate) fn add_field(parts: &mut MessageParts, name: String, value: String) {
     } else if !GENERATED.iter().any(|generated| name.eq_ignore_ascii_case(generated)) {
         parts.headers.push(HeaderField { name, value });
     }
+}
+
+/// Whether `fields` has one with this `name`.
+pub(crate) fn has_field(fields: &[HeaderField], name: &str) -> bool {
+    fields.iter().any(|field| field.name.eq_ignore_ascii_case(name))
 }
 
 /// Adds a name with a value. An empty value is not set, because a tag without one is a label.

@@ -3,6 +3,7 @@
 mod copies;
 pub mod event;
 mod message;
+mod settings;
 pub mod signature;
 
 use std::sync::Arc;

@@ -15,7 +15,9 @@ use model::MessageId;
 
 pub use self::signature::Signature;
 use crate::call::add_header;
-use crate::mail::{add_metadata, begins_with, header_lines, idempotency_key, take_options};
+use crate::mail::{
+    COMPLAINTS, add_metadata, begins_with, header_lines, idempotency_key, take_options,
+};
 use crate::{Answer, Call, Error};
 
 const CONFIGURATION_SET: &str = "ses:configuration-set";
@@ -57,7 +59,11 @@ enum Fault {
 impl Mail {
     fn into_request(self, idempotency_key: String) -> Result<SubmitRequest, Error> {
         let Self { parts, raw, tags, configuration_set } = self;
-        let mut request = SubmitRequest { idempotency_key, ..SubmitRequest::default() };
+        let mut request = SubmitRequest {
+            idempotency_key,
+            obeyed_suppressions: Some(COMPLAINTS),
+            ..SubmitRequest::default()
+        };
         let content = match raw {
             None => Content::Parts(parts),
             Some(raw) => {

@@ -4,9 +4,9 @@
 use api::v1::submit_request::Content;
 use api::v1::submit_result::Outcome;
 use api::v1::{
-    Attachment, Event, EventKind, HeaderField, ListEventsRequest, ListEventsResponse, MessageParts,
-    SubmitBatchRequest, SubmitBatchResponse, SubmitError, SubmitRequest, SubmitResponse,
-    SubmitResult, SubmittedRecipient,
+    Attachment, Class, Event, EventKind, HeaderField, ListEventsRequest, ListEventsResponse,
+    MessageParts, ObeyedSuppressions, SubmitBatchRequest, SubmitBatchResponse, SubmitError,
+    SubmitRequest, SubmitResponse, SubmitResult, SubmittedRecipient,
 };
 use bytes::Bytes;
 use dialects::ses::Signature;
@@ -72,8 +72,9 @@ fn multipart(fields: &[(&str, &str)]) -> String {
     fields.iter().map(part).chain(["--b--\r\n".to_owned()]).collect()
 }
 
-fn receipt() -> SubmitRequest {
+fn receipt(obeyed: ObeyedSuppressions) -> SubmitRequest {
     SubmitRequest {
+        obeyed_suppressions: Some(obeyed),
         content: Some(Content::Parts(MessageParts {
             from: "\"Shop\" <a@shop.example>".into(),
             to: vec!["\"Lee, Ann\" <ann@x.example>".into(), "bob@x.example".into()],
@@ -133,10 +134,32 @@ fn every_dialect_gives_the_same_request() {
         ("\"h:Reply-To\"", "help@shop.example"),
         ("attachment; filename=u.txt; filename*=utf-8''%C3%BC.txt", "abc"),
     ]);
-    assert_eq!(sent(RESEND, &[], resend), [receipt()]);
-    assert_eq!(sent(SENDGRID, &[], sendgrid), [receipt()]);
-    assert_eq!(sent(SES_V2, &[], ses), [receipt()]);
-    assert_eq!(sent(&format!("{MAILGUN}?v:order=17"), &MULTIPART, mailgun), [receipt()]);
+    let complaints = ObeyedSuppressions { complaints: true, unsubscribes: false };
+    let both = ObeyedSuppressions { complaints: true, unsubscribes: true };
+    assert_eq!(sent(RESEND, &[], resend), [receipt(complaints)]);
+    assert_eq!(sent(SENDGRID, &[], sendgrid), [receipt(both)]);
+    assert_eq!(sent(SES_V2, &[], ses), [receipt(complaints)]);
+    assert_eq!(sent(&format!("{MAILGUN}?v:order=17"), &MULTIPART, mailgun), [receipt(both)]);
+}
+
+#[test]
+fn a_bypass_of_sendgrid_lifts_only_what_it_names() {
+    for (setting, expected) in [
+        ("sandbox_mode", (true, true, "4711", Class::Unspecified)),
+        ("bypass_bounce_management", (true, true, "4711", Class::Unspecified)),
+        ("bypass_spam_management", (false, true, "4711", Class::Unspecified)),
+        ("bypass_unsubscribe_management", (true, false, "4711", Class::Transactional)),
+        ("bypass_list_management", (false, false, "", Class::Transactional)),
+    ] {
+        let mail = json!({
+            "personalizations": [{ "to": [{ "email": "a@x.example" }] }], "mail_settings": { setting: { "enable": true } },
+            "asm": { "group_id": 4711, "groups_to_display": [4711, 4712] },
+        });
+        let message = sent(SENDGRID, &[], mail).remove(0);
+        let obeyed = message.obeyed_suppressions.unwrap();
+        let found = (obeyed.complaints, obeyed.unsubscribes, &*message.list, message.class());
+        assert_eq!(found, expected, "{setting}");
+    }
 }
 
 #[test]
@@ -151,7 +174,6 @@ fn the_lists_of_ses_keep_their_order() {
 
 #[test]
 fn a_field_that_would_change_the_mail_is_refused_by_name() {
-    let to = r#""personalizations": [{"to": [{"email": "a@x.example"}]}]"#;
     for (route, body, field) in [
         (RESEND, r#"{"template": {"id": "a"}}"#, "template"),
         (RESEND, r#"{"topic_id": "a"}"#, "topic_id"),
@@ -165,7 +187,11 @@ fn a_field_that_would_change_the_mail_is_refused_by_name() {
         (MAILGUN, "to=bob,a@x.example", "to"),
         (MAILGUN, "text=a&text=b", "text"),
         (MAILGUN, "html=%25unsubscribe_url%25", "%unsubscribe_url%"),
-        (SENDGRID, &format!(r#"{{{to}, "asm": {{"group_id": 1}}}}"#), "asm"),
+        (
+            SENDGRID,
+            r#"{"content": {"type": "text/html", "value": "<%asm_preferences_url%>"}}"#,
+            "content",
+        ),
         (SENDGRID, r#"{"template_id": "d-1"}"#, "template_id"),
         (SENDGRID, r#"{"mail_settings": {"footer": {"enable": true}}}"#, "mail_settings.footer"),
         (SES_V2, r#"{"Content": {"Template": {"TemplateName": "a"}}}"#, "Content.Template"),

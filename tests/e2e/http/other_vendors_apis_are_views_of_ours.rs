@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context as _;
-use api::v1::Event;
+use api::v1::{Event, EventKind};
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use futures_util::TryStreamExt as _;
 use model::{Clock as _, SystemClock};
 use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
-use tests::{Cluster, Http, HttpAnswer, PATIENCE, Setup};
+use tests::{Cluster, Http, HttpAnswer, PATIENCE, Setup, eventually};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
@@ -66,7 +66,39 @@ async fn other_vendors_apis_are_views_of_ours() -> anyhow::Result<()> {
     for ((vendor, method), status) in statuses.into_iter().zip([404, 404, 200, 200]) {
         assert_eq!(HttpAnswer::to(vendor.signed(method, address, "")?).await?.status, status);
     }
+    unmarked_mail_obeys_suppressions(&cluster, &acme).await?;
     cluster.finish().await
+}
+
+/// Eve gets no more bulk mail. Mailgun's API obeys that unless the mail names its class.
+async fn unmarked_mail_obeys_suppressions(cluster: &Cluster, acme: &Vendor) -> anyhow::Result<()> {
+    let eve = "eve@gmail.example";
+    acme.http.call("POST /v1/suppressions", &json!({ "recipient": eve, "scope": "bulk" })).await?;
+    let mail = json!({ "from": FROM, "to": eve, "text": "Hi", "dry_run": true, "obeyed_suppressions": { "unsubscribes": true } });
+    eventually("the suppression is known", PATIENCE, async || {
+        let answer = acme.http.call("POST /v1/messages", &mail).await?;
+        Ok((answer["recipients"][0]["error"]["reason"] == "SUPPRESSED").then_some(()))
+    })
+    .await?;
+    let mut events = cluster.api(0)?.events().await?;
+    for (field, expected) in
+        [("", EventKind::Suppressed), ("&h:X-Postrider-Class=transactional", EventKind::Delivered)]
+    {
+        let form = format!("from={FROM}&to={eve}&text=Hi{field}");
+        let id = text(&HttpAnswer::to(acme.mailgun(&acme.key, form)).await?.json["id"])?;
+        let outcome = loop {
+            let event = tokio::time::timeout(PATIENCE, events.try_next()).await??;
+            let event = event.context("the events have ended")?;
+            if id.contains(&event.message_id)
+                && event.recipient == eve
+                && event.kind() != EventKind::Accepted
+            {
+                break event.kind();
+            }
+        };
+        assert_eq!(outcome, expected);
+    }
+    Ok(())
 }
 
 /// Begins more large bodies than all memory for arriving mail could hold, with only the id of the credentials.

@@ -1,6 +1,6 @@
 //! Reads the options of a message: the fields `o:` and `v:`, and the header fields `X-Mailgun-`.
 
-use api::v1::{MessageTracking, SubmitRequest};
+use api::v1::{MessageTracking, ObeyedSuppressions, SubmitRequest};
 
 use crate::Error;
 use crate::error::quoted;
@@ -86,7 +86,8 @@ impl Options {
         let clicks = self.clicks.or(off);
         let tracking =
             opens.or(clicks).map(|_| MessageTracking { opens, clicks, anonymous: false });
-        SubmitRequest { tracking, ..self.request }
+        let obeyed = ObeyedSuppressions { complaints: true, unsubscribes: true };
+        SubmitRequest { tracking, obeyed_suppressions: Some(obeyed), ..self.request }
     }
 }
 

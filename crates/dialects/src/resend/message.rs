@@ -6,7 +6,7 @@ use model::Timestamp;
 
 use crate::Error;
 use crate::json::{Field, Object};
-use crate::mail::{add_field, add_metadata, recipients};
+use crate::mail::{COMPLAINTS, add_field, add_metadata, recipients};
 
 pub(super) fn message(field: Field) -> Result<SubmitRequest, Error> {
     let mut email = field.object()?;
@@ -29,6 +29,7 @@ pub(super) fn message(field: Field) -> Result<SubmitRequest, Error> {
     let mut request = SubmitRequest {
         content: Some(Content::Parts(parts)),
         send_at: time(email.take("scheduled_at"))?,
+        obeyed_suppressions: Some(COMPLAINTS),
         ..SubmitRequest::default()
     };
     for (name, value) in email.take("tags").list(tag)? {

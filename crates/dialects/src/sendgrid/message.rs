@@ -2,22 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use api::v1::{Attachment, MessageParts, MessageTracking, SubmitRequest};
+use api::v1::{Attachment, MessageParts, SubmitRequest};
 
+use super::settings;
 use crate::Error;
-use crate::json::{Field, Object};
+use crate::json::Field;
 use crate::mail::{add_field, add_label, add_metadata, recipient};
-
-/// The settings that change a mail or who gets it, and that Postrider does not have.
-const MAIL_SETTINGS: [&str; 7] = [
-    "bcc",
-    "bypass_bounce_management",
-    "bypass_list_management",
-    "bypass_spam_management",
-    "bypass_unsubscribe_management",
-    "footer",
-    "spam_check",
-];
 
 /// A request.
 pub(super) struct Mail {
@@ -61,9 +51,7 @@ pub(super) fn read(body: Field) -> Result<Mail, Error> {
     let mut options = SubmitRequest {
         send_at: time(mail.take("send_at"))?,
         pool: mail.text("ip_pool_name")?,
-        dry_run: is_sandbox(mail.take("mail_settings").object()?)?,
-        tracking: tracking(mail.take("tracking_settings").object()?)?,
-        ..SubmitRequest::default()
+        ..settings::read(&mut mail, &parts)?
     };
     for (name, value) in mail.take("custom_args").pairs()? {
         add_metadata(&mut options.tags, name, value);
@@ -161,37 +149,5 @@ fn time(field: Field) -> Result<Option<prost_types::Timestamp>, Error> {
         Some(seconds) => Ok(Some(prost_types::Timestamp { seconds, nanos: 0 })),
         None if !field.is_set() => Ok(None),
         None => Err(field.invalid("must be a number of seconds since 1970")),
-    }
-}
-
-fn is_sandbox(mut settings: Object) -> Result<bool, Error> {
-    for name in MAIL_SETTINGS {
-        refuse_enabled(settings.take(name))?;
-    }
-    let mut sandbox = settings.take("sandbox_mode").object()?;
-    let is_enabled = sandbox.take("enable").flag()?;
-    settings.finish(sandbox.finish(is_enabled == Some(true))?)
-}
-
-fn tracking(mut settings: Object) -> Result<Option<MessageTracking>, Error> {
-    settings.ignore(&["ganalytics"]);
-    refuse_enabled(settings.take("subscription_tracking"))?;
-    let mut open = settings.take("open_tracking").object()?;
-    let mut click = settings.take("click_tracking").object()?;
-    click.ignore(&["enable_text"]);
-    let opens = open.take("enable").flag()?;
-    let clicks = click.take("enable").flag()?;
-    if opens != Some(false) {
-        open.finish(())?;
-    }
-    click.finish(())?;
-    settings.finish(opens.or(clicks).map(|_| MessageTracking { opens, clicks, anonymous: false }))
-}
-
-fn refuse_enabled(setting: Field) -> Result<(), Error> {
-    let unsupported = Error::unsupported(&setting.path);
-    match setting.object()?.take("enable").flag()? {
-        Some(true) => Err(unsupported),
-        Some(false) | None => Ok(()),
     }
 }

@@ -1,11 +1,12 @@
 //! The suppression list of the tenant, as the suppressed destinations of SES.
 //!
-//! SES has two reasons. Complaints and unsubscribes are shown as COMPLAINT, and all others as BOUNCE.
+//! SES has two reasons. Complaints are shown as COMPLAINT, and other suppressions of all mail as BOUNCE. Unsubscribes
+//! are not shown, because they do not stop mail by this API.
 
 use api::v1::{
     AddSuppressionRequest, ListSuppressionsRequest, ListSuppressionsResponse,
     RemoveSuppressionRequest, RemoveSuppressionResponse, Suppression, SuppressionReason,
-    WhySuppressedRequest, WhySuppressedResponse,
+    SuppressionScope, WhySuppressedRequest, WhySuppressedResponse,
 };
 use bytes::Bytes;
 use http::StatusCode;
@@ -46,7 +47,7 @@ pub(super) fn get(address: &str, now: Timestamp) -> Call {
             one.removed_at.is_none()
                 && one.expires_at.is_none_or(|end| end.seconds > now.as_second())
         };
-        let current = found.suppressions.iter().find(is_in_force);
+        let current = found.suppressions.iter().filter(|one| is_obeyed(one)).find(is_in_force);
         done(
             &json!({ "SuppressedDestination": destination(&address, current.ok_or_else(not_found)?) }),
         )
@@ -90,6 +91,7 @@ pub(super) fn list(head: &Parts) -> Result<Call, Error> {
     let is_wanted = move |one: &Suppression| {
         let since = one.since.and_then(|since| api::timestamp_from_wire(&since));
         !one.recipient.is_empty()
+            && is_obeyed(one)
             && since.is_none_or(|since| (start..=end).contains(&since))
             && (reasons.is_empty() || reasons.iter().any(|wanted| wanted == reason(one)))
     };
@@ -108,6 +110,11 @@ pub(super) fn list(head: &Parts) -> Result<Call, Error> {
     ))
 }
 
+fn is_obeyed(suppression: &Suppression) -> bool {
+    suppression.scope() == SuppressionScope::All
+        || suppression.reason() == SuppressionReason::Complaint
+}
+
 fn destination(address: &str, suppression: &Suppression) -> Value {
     let since = suppression.since.unwrap_or_default().seconds;
     json!({ "EmailAddress": address, "Reason": reason(suppression), "LastUpdateTime": since })
@@ -115,7 +122,7 @@ fn destination(address: &str, suppression: &Suppression) -> Value {
 
 fn reason(suppression: &Suppression) -> &'static str {
     match suppression.reason() {
-        SuppressionReason::Complaint | SuppressionReason::Unsubscribe => COMPLAINT,
+        SuppressionReason::Complaint => COMPLAINT,
         _ if suppression.detail.strip_prefix(NOTE) == Some(COMPLAINT) => COMPLAINT,
         _ => BOUNCE,
     }
