@@ -85,7 +85,7 @@ def add_members(newsletter_id):
         for number in range(MEMBERS):
             member = f"{number:024x}"
             database.execute("INSERT INTO members (id, uuid, transient_id, email, name, created_at) VALUES (?, ?, ?, ?, ?, datetime())",
-                             (member, str(uuid.uuid4()), str(uuid.uuid4()), address(number), f"Änn <{number}>"))
+                             (member, str(uuid.uuid4()), str(uuid.uuid4()), address(number), "Eve\nEvil" if number == 3 else f"Änn <{number}>"))
             database.execute("INSERT INTO members_newsletters VALUES (?, ?, ?)", (member, member, newsletter_id))
 
 

@@ -7,6 +7,7 @@ use prost::Message;
 use serde_json::Value;
 
 use crate::Error;
+use crate::mail::clean::clean;
 
 const SUBMIT_BATCH: &str = "/postrider.v1.Submission/SubmitBatch";
 
@@ -37,6 +38,9 @@ pub struct Weight {
 pub enum Batch {
     /// None of them is sent.
     AllOrNothing,
+    /// The messages are copies of one mail. One with an invalid field is left out, because its reader may have typed
+    /// that. After any other refusal, none is sent.
+    Copies,
     /// They are sent.
     Independent,
 }
@@ -85,7 +89,12 @@ impl Call {
         request: impl Fn(&Bytes) -> Result<SubmitBatchRequest, Error> + Send + Sync + 'static,
         answer: impl Fn(SubmitBatchResponse) -> Result<Answer, Error> + Send + Sync + 'static,
     ) -> Self {
-        Self::new(SUBMIT_BATCH, weigh, request, answer)
+        let cleaned = move |body: &Bytes| {
+            let mut batch = request(body)?;
+            batch.messages.iter_mut().for_each(clean);
+            Ok(batch)
+        };
+        Self::new(SUBMIT_BATCH, weigh, cleaned, answer)
     }
 
     pub(crate) fn with_batch(self, batch: Batch) -> Self {

@@ -7,7 +7,7 @@ use api::v1::SubmitError;
 use http::StatusCode;
 
 /// The reason of our API for invalid fields. Its message names them as our API does.
-const INVALID_FIELD: &str = "INVALID_FIELD";
+pub(crate) const INVALID_FIELD: &str = "INVALID_FIELD";
 /// A message repeats at most this many characters of a client's text.
 const MAX_QUOTED_CHARS: usize = 100;
 

@@ -1,5 +1,6 @@
 //! The parts of a mail that all vendors have, and how each becomes a part of our request.
 
+pub(crate) mod clean;
 pub(crate) mod outcome;
 
 use std::collections::{BTreeSet, HashMap};
@@ -36,18 +37,28 @@ pub(crate) fn bare_address(text: &str) -> Option<String> {
     found.pop().filter(|_| found.is_empty()).map(|mailbox| mailbox.address)
 }
 
-/// Checks a recipient. Our API would send to the others and report this one, but the vendors' answers have no place
-/// for that, so they refuse the whole request.
+/// Checks a recipient of a single mail, which the vendors refuse as a whole. In a batch of copies, only the reader with a
+/// malformed address is left out.
 pub(crate) fn recipient(field: &str, text: String) -> Result<String, Error> {
-    // In "bob, ann@example.com", "bob" would be taken for a name.
-    let is_list = text.contains(',') && !text.contains(['<', '"', '(']);
-    let problem =
-        match bare_address(&text).filter(|_| !is_list).map(|address| Address::accept(&address)) {
-            Some(Ok(_)) => return Ok(text),
-            Some(Err(problem)) => problem.to_string(),
-            None => "is not an address; write ann@example.com or Ann <ann@example.com>".to_owned(),
-        };
+    let problem = match bare_address(&text)
+        .filter(|_| !is_plain_list(&text))
+        .map(|address| Address::accept(&address))
+    {
+        Some(Ok(_)) => return Ok(text),
+        Some(Err(problem)) => problem.to_string(),
+        None => "is not an address; write ann@example.com or Ann <ann@example.com>".to_owned(),
+    };
     Err(Error::invalid(field, format!("{} {problem}", quoted(&text))))
+}
+
+/// Checks each [`recipient`] of a list.
+pub(crate) fn check_recipients(field: &str, list: &[String]) -> Result<(), Error> {
+    list.iter().try_for_each(|text| recipient(field, text.clone()).map(drop))
+}
+
+/// Whether `text` is like "bob, ann@example.com", where "bob" is no name.
+pub(crate) fn is_plain_list(text: &str) -> bool {
+    text.contains(',') && !text.contains(['<', '"', '('])
 }
 
 /// The recipients in a JSON string, or in a list of them.

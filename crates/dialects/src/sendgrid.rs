@@ -18,7 +18,7 @@ use crate::call::{add_header, json_response};
 use crate::dialect::route;
 use crate::error::FieldNames;
 use crate::mail::outcome;
-use crate::{Call, Error, Weight, json};
+use crate::{Batch, Call, Error, Weight, json};
 
 const FIELDS: FieldNames = &[
     ("recipients", "personalizations"),
@@ -44,7 +44,7 @@ pub(crate) fn translate(head: &Parts, path: &[&str], max_bytes: usize) -> Result
         is_sandbox.store(mail.options.dry_run, Ordering::Relaxed);
         copies::messages(mail, copies::room(body, max_bytes))
     };
-    Ok(Call::submit(weigh, request, move |batch| {
+    let call = Call::submit(weigh, request, move |batch| {
         outcome::answer(batch, |sent| {
             let mut response = Response::new(String::new());
             if !was_sandbox.load(Ordering::Relaxed) {
@@ -53,7 +53,8 @@ pub(crate) fn translate(head: &Parts, path: &[&str], max_bytes: usize) -> Result
             add_header(&mut response, "x-message-id", &sent.message_id);
             response
         })
-    }))
+    });
+    Ok(call.with_batch(Batch::Copies))
 }
 
 pub(crate) fn refuse(error: &Error) -> Response<String> {

@@ -326,6 +326,35 @@ fn personalizations_share_a_message_where_they_can() {
 }
 
 #[test]
+fn what_a_reader_can_type_is_cleaned() {
+    let long = "x".repeat(1000);
+    for (typed, line) in [
+        ("Eve\r\nEvil\0", "Eve Evil"),
+        ("=?utf-8?q?a=0Ab?=", "= ?utf-8?q?a=0Ab?="),
+        (&format!("Eve {long}"), "Eve ..."),
+    ] {
+        let mail = json!([{ "to": format!("{typed} <eve@x.example>"), "subject": typed }]);
+        let messages = sent("POST /emails/batch", &[], mail);
+        let parts = parts(&messages[0]);
+        assert_eq!(parts.to, [format!("\"{line}\" <eve@x.example>")]);
+        assert_eq!(parts.subject, line);
+    }
+    let mail = json!({ "text": "a\0\nb", "headers": { "X-A": "a\nb" }, "tags": [{ "name": "a", "value": "a\nb" }] });
+    let message = sent(RESEND, &[], mail).remove(0);
+    let found = [&parts(&message).text, &parts(&message).headers[0].value, &message.tags["a"]];
+    assert_eq!(found, ["a\nb", "a b", "a b"]);
+}
+
+#[test]
+fn a_malformed_address_in_a_batch_swallows_no_other() {
+    let form = r#"to=bob,a@x.example,Sad :( <b@x.example>,6" <c@x.example>,d@x.example&recipient-variables={}"#;
+    let copies = sent(MAILGUN, &[], form).remove(0).personalizations;
+    let expected =
+        ["bob", "a@x.example", "Sad :( <b@x.example>", "6\" <c@x.example>", "d@x.example"];
+    assert_eq!(Vec::from_iter(copies.iter().map(|copy| &*copy.to)), expected);
+}
+
+#[test]
 fn a_small_request_cannot_become_a_huge_one() {
     let to = json!([{ "email": "a@x.example" }]);
     let content = json!([{ "type": "text/plain", "value": "a".repeat(20_000) }]);
@@ -341,7 +370,7 @@ fn a_small_request_cannot_become_a_huge_one() {
 }
 
 #[test]
-fn only_a_suppressed_recipient_is_a_success() {
+fn only_a_suppressed_or_invalid_recipient_is_a_success() {
     let answer = |reason: &str, code| {
         let error = Some(SubmitError { reason: reason.into(), code, ..SubmitError::default() });
         let recipients = vec![
@@ -354,6 +383,8 @@ fn only_a_suppressed_recipient_is_a_success() {
         call(&head(MAILGUN, &[]), "").unwrap().answer(batch.encode_to_vec().into())
     };
     assert!(answer("SUPPRESSED", 9).is_ok());
+    let Ok(Answer::Done(done)) = answer("INVALID_FIELD", 3) else { panic!() };
+    assert!(done.headers()["postrider-warning"].to_str().unwrap().contains("left out: 1"));
     let error = answer("QUEUE_UNAVAILABLE", 14).unwrap_err();
     assert_eq!(error.status, StatusCode::SERVICE_UNAVAILABLE);
     assert!(error.message.starts_with("1 of 2 recipients were refused"), "{error:?}");

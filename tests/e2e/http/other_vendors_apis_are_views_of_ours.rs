@@ -67,6 +67,7 @@ async fn other_vendors_apis_are_views_of_ours() -> anyhow::Result<()> {
         assert_eq!(HttpAnswer::to(vendor.signed(method, address, "")?).await?.status, status);
     }
     unmarked_mail_obeys_suppressions(&cluster, &acme).await?;
+    one_reader_stops_no_batch(&acme).await?;
     cluster.finish().await
 }
 
@@ -101,6 +102,24 @@ async fn unmarked_mail_obeys_suppressions(cluster: &Cluster, acme: &Vendor) -> a
     Ok(())
 }
 
+async fn one_reader_stops_no_batch(acme: &Vendor) -> anyhow::Result<()> {
+    let values = json!({ TO: { "name": "Ann\n\0" } });
+    let mailgun = format!(
+        "from={FROM}&to={TO},bob&subject=%25recipient.name%25&recipient-variables={values}"
+    );
+    let copies = [TO, "bob"]
+        .map(|to| json!({ "to": [{ "email": to }], "bcc": [{ "email": "zoe@gmail.example" }] }));
+    let sendgrid =
+        json!({ "from": { "email": "orders@acme.example" }, "personalizations": copies });
+    let sendgrid = acme.http.request("POST /v3/mail/send")?.body(sendgrid.to_string());
+    for request in [acme.mailgun(&acme.key, mailgun), sendgrid] {
+        let sent = request.send().await?.error_for_status()?;
+        let warning = sent.headers()["postrider-warning"].to_str()?;
+        assert!(warning.contains("left out: 1;") && warning.contains("bob"), "{warning}");
+    }
+    Ok(())
+}
+
 /// Begins more large bodies than all memory for arriving mail could hold, with only the id of the credentials.
 async fn stall_signed_bodies(acme: &Vendor) -> anyhow::Result<Vec<TcpStream>> {
     let time = now();
@@ -123,15 +142,6 @@ async fn nothing_is_sent(acme: &Vendor) -> anyhow::Result<()> {
     let refused =
         HttpAnswer::to(acme.http.request("POST /emails/batch")?.body(batch.to_string())).await?;
     assert_eq!((refused.status, &refused.json["name"]), (422, &json!("validation_error")));
-    // Only Bob's value is invalid in a subject.
-    let values = json!({ TO: { "name": "Ann" }, "bob@gmail.example": { "name": "Bob\n" } });
-    let batch = format!(
-        "from={FROM}&to={TO},bob@gmail.example&subject=%25recipient.name%25&text=Never&recipient-variables={values}"
-    );
-    let refused = HttpAnswer::to(acme.mailgun(&acme.key, batch)).await?;
-    let message = text(&refused.json["message"])?;
-    assert!(message.contains("bob@") && message.contains("none was sent"), "{refused:?}");
-    assert_eq!(refused.status, 400);
     let test = format!("{MAILGUN_FORM}&o:testmode=yes");
     assert_eq!(HttpAnswer::to(acme.mailgun(&acme.key, test)).await?.status, 200);
     let refused =

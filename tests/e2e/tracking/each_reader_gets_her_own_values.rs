@@ -30,7 +30,7 @@ async fn each_reader_gets_her_own_values() -> anyhow::Result<()> {
     cluster.stack()?.start_feedback().await?;
     cluster.administer("tracking set --tenant acme --clicks on --mode individual").await?;
     let first = send(&cluster).await?;
-    assert!(first.contains("not accepted: eve@gmail.example: values[\"{{name}}\"]"), "{first}");
+    assert!(first.contains("not accepted: eve@gmail.example: headers: "), "{first}");
 
     let ledger = eventually("every reader has her mail", PATIENCE, async || {
         Ok(Some(cluster.ledger()?).filter(|ledger| ledger.len() == READERS))
@@ -58,10 +58,10 @@ async fn each_reader_gets_her_own_values() -> anyhow::Result<()> {
 async fn send(cluster: &Cluster) -> anyhow::Result<String> {
     let line = |id| format!("{},{},{id},https://site{id}.example/\n", address(id), name(id));
     let lines: String = (0..READERS).map(line).collect();
-    let forged = "eve@gmail.example,\"Eve\nBcc: all@gmail.example\",0,\n";
+    let too_long = format!("eve@gmail.example,{},0,\n", "Eve ".repeat(10_000));
     let readers = cluster.file("readers.csv");
     let file = cluster.file("catalogue.pdf");
-    std::fs::write(&readers, format!("email,name,id,site\n{forged}{lines}"))?;
+    std::fs::write(&readers, format!("email,name,id,site\n{too_long}{lines}"))?;
     std::fs::write(&file, (0..50_000_u32).flat_map(u32::to_be_bytes).collect::<Vec<u8>>())?;
     let readers = readers.display().to_string();
     let file = file.display().to_string();

@@ -1,28 +1,35 @@
 //! Reads the results of submitted mail for vendors whose answers have no list of recipients.
 //!
-//! A suppressed recipient is a success, and then an event. Any other refusal of a recipient fails the request.
+//! A suppressed recipient is a success, and then an event. An invalid one is left out with a warning, if others get the
+//! mail. Any other refusal of a recipient fails the request.
 
 use api::v1::submit_result::Outcome;
 use api::v1::{SubmitBatchResponse, SubmitResponse, SubmitResult};
 use http::Response;
 
 use crate::call::{add_header, internal};
-use crate::error::quoted;
+use crate::error::{INVALID_FIELD, quoted};
 use crate::{Answer, Error};
 
 /// The header for each warning of our API. The vendors' answers have no field for them.
 const WARNING: &str = "postrider-warning";
 const MAX_WARNINGS: usize = 3;
 
-/// The answer for one message, if all its recipients are accepted.
+/// The answer for one message, if all its valid recipients are accepted.
 pub(crate) fn accepted(result: SubmitResult) -> Result<SubmitResponse, Error> {
-    let accepted = match result.outcome.ok_or_else(|| internal("a message has no result"))? {
+    let mut accepted = match result.outcome.ok_or_else(|| internal("a message has no result"))? {
         Outcome::Accepted(accepted) => accepted,
         Outcome::Refused(error) => return Err(error.into()),
     };
     let errors = accepted.recipients.iter().filter_map(|one| Some((one, one.error.clone()?)));
     let errors = errors.filter(|(_, error)| error.reason != "SUPPRESSED");
-    let errors = Vec::from_iter(errors.map(|(one, error)| (&one.recipient, Error::from(error))));
+    let errors = errors.map(|(one, error)| (&one.recipient, Error::from(error)));
+    let (invalid, errors): (Vec<_>, Vec<_>) =
+        errors.partition(|(_, error)| error.reason == INVALID_FIELD);
+    if let Some((first, error)) = invalid.first() {
+        let problem = format!("{}: {}", quoted(first), error.message);
+        accepted.warnings.insert(0, left_out(invalid.len(), "recipients", &problem));
+    }
     // A client must learn that a retry can help.
     let Some((recipient, error)) = errors.iter().min_by_key(|(_, error)| !is_temporary(error))
     else {
@@ -67,12 +74,25 @@ pub(crate) fn all_accepted(batch: SubmitBatchResponse) -> Result<Vec<SubmitRespo
     }
 }
 
-/// Answers with the `response` for the first message, if all are accepted.
+/// Answers with the `response` for the first message, if all valid ones are accepted.
 pub(crate) fn answer(
-    batch: SubmitBatchResponse,
+    mut batch: SubmitBatchResponse,
     response: impl FnOnce(&SubmitResponse) -> Response<String>,
 ) -> Result<Answer, Error> {
-    let sent = all_accepted(batch)?;
+    let problem = |result: &SubmitResult| match &result.outcome {
+        Some(Outcome::Refused(error)) if error.reason == INVALID_FIELD => {
+            Some(error.detail.clone())
+        }
+        Some(_) | None => None,
+    };
+    let problems = Vec::from_iter(batch.results.iter().filter_map(problem));
+    if problems.len() < batch.results.len() {
+        batch.results.retain(|result| problem(result).is_none());
+    }
+    let mut sent = all_accepted(batch)?;
+    if let Some(first) = problems.first() {
+        sent[0].warnings.insert(0, left_out(problems.len(), "messages", first));
+    }
     Ok(with_warnings(response(&sent[0]), &sent))
 }
 
@@ -83,6 +103,10 @@ pub(crate) fn with_warnings(mut response: Response<String>, sent: &[SubmitRespon
         add_header(&mut response, WARNING, &ascii);
     }
     Answer::Done(response)
+}
+
+fn left_out(count: usize, what: &str, first: &str) -> String {
+    format!("invalid {what} were left out: {count}; the first is {first:.300}")
 }
 
 fn is_temporary(error: &Error) -> bool {

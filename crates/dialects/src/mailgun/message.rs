@@ -9,7 +9,9 @@ use memchr::memchr_iter;
 use super::options::{HEADER_PREFIX, Options};
 use super::variables::{self, VARIABLES};
 use crate::form::{Entry, Form};
-use crate::mail::{add_field, begins_with, idempotency_key, recipient, take_options};
+use crate::mail::{
+    add_field, begins_with, check_recipients, idempotency_key, is_plain_list, take_options,
+};
 use crate::{Error, Weight};
 
 const ANY_FILE: &str = "application/octet-stream";
@@ -66,9 +68,9 @@ impl Message {
         let name = field_name(&entry.name);
         let parts = &mut self.parts;
         match (name, name.split_once(':')) {
-            ("to", _) => parts.to.extend(addresses(name, &entry.text()?)?),
-            ("cc", _) => parts.cc.extend(addresses(name, &entry.text()?)?),
-            ("bcc", _) => parts.bcc.extend(addresses(name, &entry.text()?)?),
+            ("to", _) => parts.to.extend(addresses(&entry.text()?)),
+            ("cc", _) => parts.cc.extend(addresses(&entry.text()?)),
+            ("bcc", _) => parts.bcc.extend(addresses(&entry.text()?)),
             ("template", _) | (_, Some(("t", _))) => return Err(Error::template(name)),
             (_, Some(("o", _))) => self.options.set(name, &entry.text()?)?,
             (_, Some(("v", _))) => self.options.set_variable(&entry.name[2..], entry.text()?),
@@ -118,10 +120,12 @@ impl Message {
         let mut request = options.into_request();
         request.idempotency_key = ghost_key(&request, &parts).unwrap_or_default();
         variables::personalize(&mut request, &mut parts, variables.as_deref())?;
+        check_lists(&parts)?;
         Ok(SubmitRequest { content: Some(Content::Parts(parts)), ..request })
     }
 
     fn in_mime(mut self) -> Result<SubmitRequest, Error> {
+        check_lists(&self.parts)?;
         let (fields, raw) = take_options(&self.mime, HEADER_PREFIX)?;
         for field in fields {
             self.options.set_by_field(&field.name, &field.value)?;
@@ -132,6 +136,12 @@ impl Message {
             ..self.options.into_request()
         })
     }
+}
+
+/// Checks the recipients that have no copy of their own.
+fn check_lists(parts: &MessageParts) -> Result<(), Error> {
+    let lists = [("to", &parts.to), ("cc", &parts.cc), ("bcc", &parts.bcc)];
+    lists.into_iter().try_for_each(|(name, list)| check_recipients(name, list))
 }
 
 /// The name of a field without the `[]` or `[0]` that PHP and Ruby add to the items of a list.
@@ -154,7 +164,9 @@ fn given_twice(name: &str) -> Error {
 }
 
 /// Splits `text` at the commas between addresses. A comma in a name needs no quotes: `Lee, Ann <ann@example.com>`.
-fn addresses(field: &str, text: &str) -> Result<Vec<String>, Error> {
+fn addresses(text: &str) -> Vec<String> {
+    // A quote or a parenthesis that is never closed must not swallow the addresses after it.
+    let [last_quote, last_parenthesis] = ['"', ')'].map(|c| text.rfind(c));
     let mut found = Vec::new();
     let mut start = 0;
     let mut closing = None;
@@ -165,8 +177,8 @@ fn addresses(field: &str, text: &str) -> Result<Vec<String>, Error> {
             _ if is_escaped => is_escaped = false,
             (Some(_), '\\') => is_escaped = true,
             (Some(end), _) if c == end => closing = None,
-            (None, '"') => closing = Some('"'),
-            (None, '(') => closing = Some(')'),
+            (None, '"') if last_quote > Some(at) => closing = Some('"'),
+            (None, '(') if last_parenthesis > Some(at) => closing = Some(')'),
             (None, '@') => has_address = true,
             (None, ',') if has_address => {
                 found.push(&text[start..at]);
@@ -177,9 +189,12 @@ fn addresses(field: &str, text: &str) -> Result<Vec<String>, Error> {
         }
     }
     found.push(&text[start..]);
-    let found =
-        found.into_iter().map(|one| one.trim_matches(|c: char| c == ',' || c.is_whitespace()));
-    found.filter(|one| !one.is_empty()).map(|one| recipient(field, one.to_owned())).collect()
+    let found = found.into_iter().flat_map(|one| {
+        let is_list = is_plain_list(one);
+        one.split(move |c| is_list && c == ',')
+    });
+    let found = found.map(|one| one.trim_matches(|c: char| c == ',' || c.is_whitespace()));
+    found.filter(|one| !one.is_empty()).map(str::to_owned).collect()
 }
 
 /// Ghost repeats a batch of a newsletter until it gets an answer, and has no idempotency key. The sender is part of

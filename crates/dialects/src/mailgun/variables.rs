@@ -65,7 +65,7 @@ pub(super) fn personalize(
     let mut seen = HashSet::new();
     let lists = [&mut parts.to, &mut parts.cc, &mut parts.bcc];
     for to in lists.into_iter().flat_map(std::mem::take) {
-        let address = bare_address(&to).unwrap_or_default();
+        let address = bare_address(&to).unwrap_or_else(|| to.clone());
         if !seen.insert(address.clone()) {
             continue;
         }

@@ -7,7 +7,7 @@ use api::v1::{Attachment, MessageParts, SubmitRequest};
 use super::settings;
 use crate::Error;
 use crate::json::Field;
-use crate::mail::{add_field, add_label, add_metadata, recipient};
+use crate::mail::{add_field, add_label, add_metadata, check_recipients};
 
 /// A request.
 pub(super) struct Mail {
@@ -63,18 +63,22 @@ pub(super) fn read(body: Field) -> Result<Mail, Error> {
     if envelopes.is_empty() {
         return Err(Error::invalid("personalizations", "is empty; give at least one, with to"));
     }
+    if let [only] = &envelopes[..] {
+        for (name, list) in [("to", &only.to), ("cc", &only.cc), ("bcc", &only.bcc)] {
+            check_recipients(&format!("personalizations[0].{name}"), list)?;
+        }
+    }
     mail.finish(Mail { options, parts, envelopes })
 }
 
 fn envelope(field: Field) -> Result<Envelope, Error> {
     let mut envelope = field.object()?;
     envelope.refuse("dynamic_template_data", Error::template)?;
-    let recipients = |field: Field| field.list(|one| recipient(&one.path.clone(), mailbox(one)?));
     let read = Envelope {
         from: mailbox(envelope.take("from"))?,
-        to: recipients(envelope.take("to"))?,
-        cc: recipients(envelope.take("cc"))?,
-        bcc: recipients(envelope.take("bcc"))?,
+        to: envelope.take("to").list(mailbox)?,
+        cc: envelope.take("cc").list(mailbox)?,
+        bcc: envelope.take("bcc").list(mailbox)?,
         subject: envelope.text("subject")?,
         headers: headers(envelope.take("headers"))?,
         substitutions: envelope.take("substitutions").pairs()?.into_iter().collect(),

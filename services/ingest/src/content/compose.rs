@@ -120,9 +120,8 @@ fn check_length(field: &str, text: &str, violations: &mut Violations) -> bool {
     length <= TEXT_LIMIT
 }
 
-/// Checks that `text` is valid in a header field: no control characters such as line breaks, and no
-/// word that is too long to fold.
-fn check_line(field: &str, text: &str, violations: &mut Violations) -> bool {
+/// Checks that `text` has no control characters, such as line breaks.
+fn check_controls(field: &str, text: &str, violations: &mut Violations) -> bool {
     let control = text.chars().find(|c| c.is_control());
     if let Some(control) = control {
         let problem = match control {
@@ -132,6 +131,13 @@ fn check_line(field: &str, text: &str, violations: &mut Violations) -> bool {
             _ => "contains a control character; remove it",
         };
         violations.add(field, problem);
+    }
+    control.is_none()
+}
+
+/// Checks that `text` is valid in a header field: no control characters, and no word that is too long to fold.
+fn check_line(field: &str, text: &str, violations: &mut Violations) -> bool {
+    if !check_controls(field, text, violations) {
         return false;
     }
     // Non-ASCII words are encoded, and can be split anywhere.

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use access::caller::Caller;
 use access::keys::{VerifiedKey, tenant_of};
 use access::memory::{MessagePermits, Permit};
-use access::refusal::violations::{Violations, quoted, status};
+use access::refusal::violations::{Violations, status};
 use access::refusal::{Reason, Refusal};
 use api::v1::submission_server::Submission;
 use api::v1::submit_result::Outcome;
@@ -18,6 +18,7 @@ use api::v1::{
     ResendRequest, SubmitBatchRequest, SubmitBatchResponse, SubmitRequest, SubmitResponse,
     SubmitResult, SubmitStreamRequest, SubmitStreamResponse,
 };
+use dialects::Batch;
 use futures_util::{Stream, StreamExt as _, future, stream};
 use model::Tenant;
 use records::Erasures;
@@ -41,11 +42,6 @@ const ANSWER_LIMIT: usize = 4 << 20;
 /// with its Message-ID and a possible error text.
 const ANSWER_BYTES_PER_RECIPIENT: usize = 48;
 const ANSWER_BYTES_PER_MESSAGE: usize = 1400;
-
-/// A request extension that makes a batch all or nothing, as other vendors' are: if a dry run refuses one of its
-/// messages or personalizations, none is sent. A quota or a failure of the queue can still divide it.
-#[derive(Clone, Copy)]
-pub(crate) struct CheckFirst;
 
 /// The service `postrider.v1.Submission`.
 pub(crate) struct SubmissionService {
@@ -90,13 +86,13 @@ impl Submission for SubmissionService {
         let tenant = tenant_of(&request)?;
         let agent = self.agent_for(&request);
         let unreadable = Unreadable::of(&request);
-        let checks_first = request.extensions().get::<CheckFirst>().is_some();
+        // Only a dialect sets this.
+        let batch = request.extensions().get().copied().unwrap_or(Batch::Independent);
         let mut messages = request.into_inner().messages;
         messages.iter_mut().for_each(default_recipients);
         check_batch(&messages)?;
-        let has_copies = messages.iter().any(|message| message.personalizations.len() > 1);
-        if checks_first && (messages.len() > 1 || has_copies) {
-            try_out(&agent, &tenant, &messages).await?;
+        if batch != Batch::Independent && messages.len() > 1 {
+            try_out(&agent, &tenant, &messages, batch).await?;
         }
         let mut order = KeyOrder::default();
         let results = stream::iter(messages)
@@ -219,36 +215,26 @@ fn check_batch(messages: &[SubmitRequest]) -> Result<(), Refusal> {
     violations.finish(Some(()))
 }
 
-/// Makes a dry run of each message. The error is that of the first one that is refused.
+/// Makes a dry run of each message. The error is that of the first one that is refused and stops the `batch`. A quota or
+/// a failure of the queue can still divide the batch later.
 async fn try_out(
     agent: &SubmissionAgent,
     tenant: &Tenant,
     messages: &[SubmitRequest],
+    batch: Batch,
 ) -> Result<(), Refusal> {
     for (number, message) in (1..).zip(messages) {
         let trial = SubmitRequest { dry_run: true, ..message.clone() };
-        let tried = agent.accept(tenant, trial, Origin::Api, None).await;
-        if let Err(refused) = tried.and_then(|answer| check_recipients(&answer)) {
+        let Err(refused) = agent.accept(tenant, trial, Origin::Api, None).await else { continue };
+        let is_invalid_copy =
+            refused.reason() == Reason::InvalidField && message.personalizations.len() <= 1;
+        if batch != Batch::Copies || !is_invalid_copy {
             agent.tally.refuse_early(&refused);
             let problem = format!("{refused}; this is message {number}, and none was sent");
             return Err(refused.reworded(problem));
         }
     }
     Ok(())
-}
-
-/// Refuses a message with an invalid recipient. A client that gets an error repeats its call, and the others would get
-/// their mail each time.
-fn check_recipients(answer: &SubmitResponse) -> Result<(), Refusal> {
-    let mut violations = Violations::default();
-    for one in &answer.recipients {
-        if let Some(error) = &one.error
-            && error.reason == Reason::InvalidField.name()
-        {
-            violations.add("recipients", format!("{} {}", quoted(&one.recipient), error.detail));
-        }
-    }
-    violations.finish(Some(()))
 }
 
 /// Accepts one message of a batch or stream, in its turn. A refusal does not end the call.

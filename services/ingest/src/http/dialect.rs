@@ -12,7 +12,7 @@ use axum::http::header;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
-use dialects::{Answer, Batch, Call, Dialect, Error};
+use dialects::{Answer, Call, Dialect, Error};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
@@ -21,7 +21,6 @@ use super::request::address_to;
 use super::{Signatures, call};
 use crate::grpc::admission::{Framing, JsonBody};
 use crate::grpc::connections::Peer;
-use crate::grpc::submission::CheckFirst;
 
 pub(super) async fn serve(
     dialect: Dialect,
@@ -80,9 +79,7 @@ async fn to_grpc(
     address_to(&mut head, translation.rpc());
     head.headers.remove(header::AUTHORIZATION);
     head.headers.extend(key.map(|key| (header::AUTHORIZATION, key)));
-    if translation.batch() == Batch::AllOrNothing {
-        head.extensions.insert(CheckFirst);
-    }
+    head.extensions.insert(translation.batch());
     let weighing = Arc::clone(&translation);
     let converting = Arc::clone(&translation);
     head.extensions.insert(JsonBody {

@@ -6,15 +6,16 @@ use email_encoding::headers::writer::EmailWriter;
 
 use super::addresses::{address_field, all_listed};
 use super::own_fields::text_field;
-use super::{SUBJECT, check_line};
+use super::{SUBJECT, WORD_LIMIT, check_controls};
 
 /// The Subject field for `text`, which the reader sees as it is, even if it looks like an encoded word.
 pub(crate) fn subject_field(text: &str, violations: &mut Violations) -> String {
     let text = text.trim().replace('\t', " ");
-    if !check_line("subject", &text, violations) {
+    if !check_controls("subject", &text, violations) {
         return String::new();
     }
-    if !text.contains("=?") {
+    // A long word can be folded only if it is encoded.
+    if !text.contains("=?") && text.split(' ').all(|word| word.len() <= WORD_LIMIT) {
         return text_field(SUBJECT, text);
     }
     let mut field = "Subject: ".to_owned();

@@ -7,8 +7,8 @@ use api::v1::{HeaderField, Personalization};
 use bytes::Bytes;
 use model::Labels;
 
-use super::form::Form;
-use crate::content::compose::{decoded, fields_at, reply_to_field, subject_field, text_with_crlf};
+use super::form::{Form, body_value};
+use crate::content::compose::{decoded, fields_at, reply_to_field, subject_field};
 use crate::content::raw::is_option;
 use crate::content::tags::{add_header_tags, check_tags};
 use crate::content::template::Variable;
@@ -137,13 +137,9 @@ impl<'a> Filler<'a> {
             self.violations.add("values", problem);
             return Vec::new();
         }
-        if values.iter().any(|value| value.contains('\0')) {
-            let problem = "contain a NUL character, which mail must not have; remove it";
-            self.violations.add("values", problem);
-        }
         let for_body = |(variable, value): (&Variable, &str)| {
             let default = self.form.default_for(self.given, &variable.placeholder);
-            default.cloned().unwrap_or_else(|| text_with_crlf(value).into())
+            default.cloned().unwrap_or_else(|| body_value(value))
         };
         variables.iter().zip(values).map(for_body).collect()
     }
@@ -159,7 +155,8 @@ impl<'a> Filler<'a> {
         }
     }
 
-    /// Fills in one line of text, in one pass. `None` after a violation.
+    /// Fills in one line of text, in one pass. Line breaks and other control characters in a value become spaces.
+    /// `None` after a violation.
     fn fill(&mut self, text: &str) -> Option<String> {
         let form = self.form;
         let mut filled = String::with_capacity(text.len());
@@ -167,12 +164,8 @@ impl<'a> Filler<'a> {
         for (place, placeholder) in form.placeholders.find(text.as_bytes()) {
             let value = self.value(placeholder)?;
             self.spend(value.len())?;
-            if value.contains(['\r', '\n']) {
-                let problem = "has a line break (CR or LF), but is used in a header field or a tag; remove it";
-                self.violations.add(format!("values[{}]", quoted(placeholder)), problem);
-                return None;
-            }
-            filled.extend([&text[copied..place.start], value]);
+            filled.push_str(&text[copied..place.start]);
+            filled.push_str(&value.replace(char::is_control, " "));
             copied = place.end;
         }
         filled.push_str(&text[copied..]);

@@ -75,8 +75,7 @@ impl Form {
         let own_fields = personalizations.iter().flat_map(|one| &one.headers);
         let marks_bulk =
             |it: &HeaderField| says_bulk(format!("{}:{}", it.name, it.value).as_bytes());
-        let for_body =
-            |(name, value): (&String, &String)| (name.clone(), Bytes::from(text_with_crlf(value)));
+        let for_body = |(name, value): (&String, &String)| (name.clone(), body_value(value));
         Some(Self {
             default_body_values: request.default_values.iter().map(for_body).collect(),
             says_bulk: parts.headers.iter().chain(own_fields).any(marks_bulk),
@@ -119,6 +118,11 @@ impl Form {
         remove_fields(&mut message, |name| name == "subject");
         message.into()
     }
+}
+
+/// `value` as a body may have it: with CRLF line ends, and without NUL.
+pub(super) fn body_value(value: &str) -> Bytes {
+    text_with_crlf(&value.replace('\0', "")).into()
 }
 
 /// `Some` if `request` has personalizations, and no other recipients.

@@ -161,16 +161,30 @@ fn header_fields_are_replaced_filled_in_or_left_out() {
 }
 
 #[test]
+fn what_a_reader_can_type_is_cleaned() {
+    let long = "x".repeat(1000);
+    for (name, subject, text) in [
+        ("Eve\nBcc: eve@b.example", "Eve Bcc: eve@b.example", "Eve\r\nBcc: eve@b.example"),
+        ("E\0ve", "E ve", "Eve"),
+        (&long, &long, &long),
+    ] {
+        let ann = json!([{ "to": ANN, "values": { "%name%": name } }]);
+        let message = json!({ "subject": "%name%", "text": "%name%", "personalizations": ann });
+        let copy = copy(&check(message).unwrap(), ANN);
+        let read = parse(&copy);
+        assert_eq!((read.subject(), read.bcc()), (Some(subject), None));
+        assert_eq!(read.body_text(0).unwrap().trim_end(), text);
+    }
+}
+
+#[test]
 fn a_bad_value_refuses_only_its_recipient() {
     let name = |name: &str| json!({ "values": { "{{name}}": name } });
     let header = |name: &str| json!({ "values": { "{{name}}": "" }, "headers": [{ "name": name, "value": "1" }] });
     let long = |bytes| json!({ "values": { "{{name}}": "", "{{note}}": "x".repeat(bytes) } });
     for (mut bad, expected) in [
         (json!({}), "values[\"{{name}}\"]: is missing"),
-        (name("Eve\r\nBcc: eve@b.example"), "has a line break"),
-        (name("Eve\n folded"), "has a line break"),
-        (name("\0"), "NUL"),
-        (name(&"x".repeat(1000)), "without a space"),
+        (json!({ "values": { "{{name}}": "" }, "subject": "a\nb" }), "contains a line break"),
         (name(&"x ".repeat(20_000)), "more than 32768 bytes"),
         (long(70_000), "more than 65536"),
         (long(60_000), "more than 524288"),
@@ -221,7 +235,7 @@ fn a_mistake_in_the_message_refuses_the_call() {
         ("personalizations", values("name"), "write the whole text to replace: \"{{name}}\""),
         (
             "personalizations",
-            json!([{ "to": ANN, "values": { "{{name}}": "\0" } }]),
+            json!([{ "to": ANN, "values": { "{{name}}": "x".repeat(70_000) } }]),
             "personalizations[0]: values: ",
         ),
         ("personalizations", json!([{ "to": "ann" }]), "personalizations[0].to: \"ann\""),
