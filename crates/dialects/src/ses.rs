@@ -21,8 +21,9 @@ use crate::mail::{
 use crate::{Answer, Call, Error};
 
 const CONFIGURATION_SET: &str = "ses:configuration-set";
-/// The rate of a tenant without a quota. Clients divide by it, so it cannot be -1 as for the day.
+/// The quotas of a tenant that has none. AWS defines -1 for that, but clients divide by it and subtract from it.
 const UNLIMITED_RATE: u32 = 1_000_000;
+const UNLIMITED_DAY: u64 = 1_000_000_000;
 
 /// A message of either version.
 #[derive(Default)]
@@ -36,7 +37,6 @@ struct Mail {
 
 /// How much a tenant may send.
 struct Quota {
-    /// -1: no limit.
     per_day: f64,
     per_second: f64,
 }
@@ -121,13 +121,10 @@ fn invocation_key(head: &Parts) -> String {
 fn get_quota(answer: fn(&Quota) -> Response<String>) -> Call {
     Call::of("/postrider.v1.Identity/WhoAmI", WhoAmIRequest::default(), move |caller: Caller| {
         let quotas = caller.quotas.unwrap_or_default();
+        let per_day = Some(quotas.messages_per_day).filter(|quota| *quota > 0);
         let per_second = Some(quotas.messages_per_second).filter(|rate| *rate > 0);
         Ok(Answer::Done(answer(&Quota {
-            per_day: if quotas.messages_per_day > 0 {
-                quotas.messages_per_day as f64
-            } else {
-                -1.0
-            },
+            per_day: per_day.unwrap_or(UNLIMITED_DAY) as f64,
             per_second: per_second.unwrap_or(UNLIMITED_RATE).into(),
         })))
     })
