@@ -90,7 +90,8 @@ const calls = {
     assert.equal((await resend().batch.send([email, { ...email, from: "you@stranger.example" }])).error.name, "validation_error");
     const { data } = dataOf(await resend().batch.send([1, 2].map((number) => ({ ...email, subject: `Batch ${number}` }))));
     assert.equal(dataOf(await resend().emails.get(data[1].id)).subject, "Batch 2");
-    assert.match((await resend().domains.list()).error.message, /not supported by Postrider/);
+    assert(dataOf(await resend().domains.list()).data.some((domain) => domain.name === "news.example"));
+    assert.match((await resend().apiKeys.list()).error.message, /not supported by Postrider/);
   },
   async "other calls of mailgun"() {
     const to = ["Ann@Gmail.example", "bob@gmail.example", "bounce+list@gmail.example", "complaint+list@gmail.example"];

@@ -126,13 +126,15 @@ def other_calls_of_resend(url, credentials):
 def other_calls_of_ses(url, credentials):
     v1, v2 = (boto3.client(name, **aws_options(url, credentials)) for name in ("ses", "sesv2"))
     assert v1.get_send_quota()["MaxSendRate"] == v2.get_account()["SendQuota"]["MaxSendRate"] > 0
+    assert "news.example" in v1.list_identities()["Identities"]
+    assert v2.get_email_identity(EmailIdentity="news.example")["IdentityType"] == "DOMAIN"
     address = {"EmailAddress": "a+b@gmail.example"}
     v2.put_suppressed_destination(**address, Reason="COMPLAINT")
     assert v2.get_suppressed_destination(**address)["SuppressedDestination"]["Reason"] == "COMPLAINT"
     listed = v2.list_suppressed_destinations(Reasons=["COMPLAINT"], StartDate=datetime(2020, 1, 1))
     assert [one["EmailAddress"] for one in listed["SuppressedDestinationSummaries"]] == ["a+b@gmail.example"], listed
     v2.delete_suppressed_destination(**address)
-    for refused, code in ((lambda: v2.get_suppressed_destination(**address), "NotFoundException"), (v1.list_identities, "InvalidAction")):
+    for refused, code in ((lambda: v2.get_suppressed_destination(**address), "NotFoundException"), (v1.list_templates, "InvalidAction")):
         try:
             raise AssertionError(refused())
         except v1.exceptions.ClientError as error:

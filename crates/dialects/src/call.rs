@@ -83,6 +83,11 @@ impl Call {
         Self::new(rpc, weigh, move |_: &Bytes| Ok(request.clone()), answer)
     }
 
+    /// A call that only checks the key, and then fails with `error`. So a wrong key is refused as such on every route.
+    pub fn refusing(error: Error) -> Self {
+        crate::lookup::caller(move |_| Err(error.clone()))
+    }
+
     /// A call that submits mail.
     pub(crate) fn submit(
         weigh: impl Fn(&Bytes) -> Weight + Send + Sync + 'static,

@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 use crate::call::add_header;
 use crate::{Call, Error, mailgun, resend, sendgrid, ses};
 
-/// The first segments of Resend's paths. All but the first are only refused in its shape.
+/// The first segments of Resend's paths. Most are only refused in its shape.
 const RESEND: [&str; 11] = [
     "emails",
     "api-keys",
@@ -96,8 +96,8 @@ impl Dialect {
         let path = Vec::from_iter(segments.iter().map(|segment| &**segment));
         match self {
             Self::Resend => resend::translate(head, &path),
-            Self::Mailgun => mailgun::translate(head, &path),
-            Self::SendGrid => sendgrid::translate(head, &path, max_bytes),
+            Self::Mailgun => mailgun::translate(head, &path, now),
+            Self::SendGrid => sendgrid::translate(head, &path, max_bytes, now),
             Self::SesV1 => ses::v1::translate(head, signed_body),
             Self::SesV2 => ses::v2::translate(head, &path, now),
         }

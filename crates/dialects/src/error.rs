@@ -8,6 +8,8 @@ use http::StatusCode;
 
 /// The reason of our API for invalid fields. Its message names them as our API does.
 pub(crate) const INVALID_FIELD: &str = "INVALID_FIELD";
+/// The reason for a call that has no translation.
+pub(crate) const NO_ROUTE: &str = "ROUTE_NOT_FOUND";
 /// A message repeats at most this many characters of a client's text.
 const MAX_QUOTED_CHARS: usize = 100;
 
@@ -50,9 +52,11 @@ impl Error {
     }
 
     /// Refuses a call of the vendor's API that has no translation. `supported` lists those that have one.
+    ///
+    /// The status is not 404, which a client would take for an answer, such as "this address has not bounced".
     pub(crate) fn no_route(call: &str, supported: &str) -> Self {
         let message = format!("{} is not supported by Postrider; it has {supported}", quoted(call));
-        Self::new(StatusCode::NOT_FOUND, "ROUTE_NOT_FOUND", message)
+        Self::new(StatusCode::BAD_REQUEST, NO_ROUTE, message)
     }
 
     /// The message, with the vendor's names for our fields.

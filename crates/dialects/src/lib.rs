@@ -12,6 +12,7 @@ mod form;
 #[cfg(any(test, fuzzing))]
 mod fuzz;
 mod json;
+mod lookup;
 mod mail;
 
 pub mod event;

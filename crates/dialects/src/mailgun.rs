@@ -4,15 +4,19 @@
 
 pub mod event;
 mod list;
+mod lookups;
 mod message;
 mod options;
 pub mod signature;
 mod variables;
 
-use api::v1::{RemoveSuppressionRequest, RemoveSuppressionResponse, SuppressionReason};
+use api::v1::{
+    RemoveSuppressionRequest, RemoveSuppressionResponse, Suppression, SuppressionReason,
+};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, StatusCode};
+use model::Timestamp;
 use serde_json::json;
 
 use self::message::Format;
@@ -21,13 +25,13 @@ use crate::dialect::route;
 use crate::error::FieldNames;
 use crate::form::{Form, url_encoded};
 use crate::mail::{outcome, single};
-use crate::{Answer, Call, Error};
+use crate::{Answer, Call, Error, lookup};
 
 /// The beginning of the idempotency keys of Ghost's batches. Such a key alone identifies its message, because Ghost can
 /// render a batch again, with other links, before it repeats it.
 pub const GHOST_BATCH: &str = "mailgun:ghost-batch";
 
-const SUPPORTED: &str = "POST /v3/{domain}/messages and messages.mime, GET /v3/{domain}/events, and DELETE \
+const SUPPORTED: &str = "POST /v3/{domain}/messages and messages.mime, GET /v3/{domain}/events, GET /v3/domains, and GET and DELETE \
                          /v3/{domain}/{bounces, complaints or unsubscribes}/{address}";
 const FIELDS: FieldNames = &[
     ("recipients", "to"),
@@ -39,13 +43,21 @@ const FIELDS: FieldNames = &[
     ("raw", "message"),
 ];
 
-pub(crate) fn translate(head: &Parts, path: &[&str]) -> Result<Call, Error> {
+pub(crate) fn translate(head: &Parts, path: &[&str], now: Timestamp) -> Result<Call, Error> {
     let lift = |address, reason| lift(head, address, reason);
+    let find = |address: &str, is_on_list: fn(&Suppression) -> bool| {
+        Ok(lookups::suppression(address, now, is_on_list))
+    };
     match (head.method.as_str(), path) {
         ("POST", ["v3", _, "messages"]) => Ok(send(Form::of(head)?, Format::Parts)),
         ("POST", ["v3", _, "messages.mime"]) => Ok(send(Form::of(head)?, Format::Mime)),
         ("GET", ["v3", _, "events"]) => list::first_page(head),
         ("GET", ["v3", _, "events", cursor]) => list::later_page(head, cursor),
+        ("GET", ["v3" | "v4", "domains"]) => Ok(lookups::domains()),
+        ("GET", ["v3" | "v4", "domains", name]) => Ok(lookups::domain(name)),
+        ("GET", ["v3", _, "bounces", address]) => find(address, lookup::is_bounce),
+        ("GET", ["v3", _, "complaints", address]) => find(address, lookup::is_complaint),
+        ("GET", ["v3", _, "unsubscribes", address]) => find(address, lookup::is_unsubscribe),
         ("DELETE", ["v3", _, "bounces", address]) => lift(address, SuppressionReason::HardBounce),
         ("DELETE", ["v3", _, "complaints", address]) => lift(address, SuppressionReason::Complaint),
         ("DELETE", ["v3", _, "unsubscribes", address]) => {
@@ -99,7 +111,7 @@ fn lift(head: &Parts, address: &str, reason: SuppressionReason) -> Result<Call, 
         ..RemoveSuppressionRequest::default()
     };
     let answer = move |answer: RemoveSuppressionResponse| match answer.removed {
-        0 => Err(Error::new(StatusCode::NOT_FOUND, "NOT_FOUND", "the address is not on this list")),
+        0 => Err(lookups::not_listed()),
         _ => Ok(Answer::json(&json!({ "message": "the address was removed", "address": address }))),
     };
     Ok(Call::of("/postrider.v1.Suppressions/Remove", request, answer))

@@ -6,7 +6,7 @@ mod message;
 use std::sync::{Arc, OnceLock};
 
 use api::v1::{
-    CancelRequest, CancelResponse, GetRequest, GetResponse, SubmitBatchRequest,
+    CancelRequest, CancelResponse, GetRequest, GetResponse, SendingDomain, SubmitBatchRequest,
     SubmitBatchResponse, SubmitRequest,
 };
 use bytes::Bytes;
@@ -18,11 +18,12 @@ use self::message::message;
 use crate::call::json_response;
 use crate::dialect::{header_text, route};
 use crate::error::FieldNames;
+use crate::event::iso;
 use crate::mail::{idempotency_key, outcome, single};
-use crate::{Answer, Batch, Call, Error, json};
+use crate::{Answer, Batch, Call, Error, json, lookup};
 
 const SUPPORTED: &str =
-    "POST /emails, POST /emails/batch, GET /emails/{id} and POST /emails/{id}/cancel";
+    "POST /emails, POST /emails/batch, GET /emails/{id}, POST /emails/{id}/cancel and GET /domains";
 const FIELDS: FieldNames =
     &[("recipients", "to"), ("send_at", "scheduled_at"), ("idempotency_key", "Idempotency-Key")];
 
@@ -42,6 +43,11 @@ pub(crate) fn translate(head: &Parts, path: &[&str]) -> Result<Call, Error> {
             Ok(Call::of("/postrider.v1.Messages/Get", request, answer))
         }
         ("POST", ["emails", id, "cancel"]) => Ok(cancel((*id).to_owned())),
+        ("GET", ["domains"]) => Ok(lookup::domains(|all| {
+            let data = Value::from_iter(all.iter().map(domain));
+            Answer::json(&json!({ "object": "list", "has_more": false, "data": data }))
+        })),
+        ("GET", ["domains", id]) => Ok(lookup::domain(id, |one| Answer::json(&domain(one)))),
         _ => Err(Error::no_route(&route(head), SUPPORTED)),
     }
 }
@@ -127,6 +133,20 @@ fn cancel(id: String) -> Call {
         } else {
             Ok(Answer::json(&json!({ "object": "email", "id": id })))
         }
+    })
+}
+
+/// Describes a sending domain. Its name is also its id.
+fn domain(domain: &SendingDomain) -> Value {
+    json!({
+        "object": "domain",
+        "id": domain.name,
+        "name": domain.name,
+        "status": if lookup::is_verified(domain) { "verified" } else { "pending" },
+        "created_at": iso(lookup::time(domain.added_at)),
+        "region": "us-east-1",
+        "capabilities": { "sending": "enabled", "receiving": "disabled" },
+        "records": [],
     })
 }
 

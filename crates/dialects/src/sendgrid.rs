@@ -1,7 +1,8 @@
-//! The API of SendGrid: one call, in JSON, with a bearer key.
+//! The API of SendGrid: JSON, with a bearer key.
 
 mod copies;
 pub mod event;
+mod lookups;
 mod message;
 mod settings;
 pub mod signature;
@@ -12,14 +13,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, StatusCode};
+use model::Timestamp;
 use serde_json::json;
 
 use crate::call::{add_header, json_response};
 use crate::dialect::route;
 use crate::error::FieldNames;
 use crate::mail::outcome;
-use crate::{Batch, Call, Error, Weight, json};
+use crate::{Batch, Call, Error, Weight, json, lookup};
 
+const SUPPORTED: &str = "POST /v3/mail/send, and GET for /v3/scopes, /v3/whitelabel/domains, and one address in \
+                         /v3/suppression/bounces, /v3/suppression/spam_reports and /v3/asm/suppressions/global";
 const FIELDS: FieldNames = &[
     ("recipients", "personalizations"),
     ("text", "content"),
@@ -27,14 +31,32 @@ const FIELDS: FieldNames = &[
     ("pool", "ip_pool_name"),
 ];
 
-pub(crate) fn translate(head: &Parts, path: &[&str], max_bytes: usize) -> Result<Call, Error> {
-    if (head.method.as_str(), path) != ("POST", &["v3", "mail", "send"][..]) {
-        return Err(Error::no_route(&route(head), "POST /v3/mail/send"));
-    }
+pub(crate) fn translate(
+    head: &Parts,
+    path: &[&str],
+    max_bytes: usize,
+    now: Timestamp,
+) -> Result<Call, Error> {
     if head.headers.get("on-behalf-of").is_some_and(|subuser| !subuser.is_empty()) {
         let problem = "is not supported by Postrider; use the API key of that tenant";
         return Err(Error::invalid("On-Behalf-Of", problem));
     }
+    Ok(match (head.method.as_str(), path.get(1..).unwrap_or_default()) {
+        ("POST", ["mail", "send"]) => send(max_bytes),
+        ("GET", ["scopes"]) => lookups::scopes(),
+        ("GET", ["whitelabel", "domains"]) => lookups::domains(),
+        ("GET", ["suppression", "bounces", address]) => {
+            lookups::suppression(address, now, lookup::is_bounce)
+        }
+        ("GET", ["suppression", "spam_reports", address]) => {
+            lookups::suppression(address, now, lookup::is_complaint)
+        }
+        ("GET", ["asm", "suppressions", "global", address]) => lookups::unsubscribe(address, now),
+        _ => return Err(Error::no_route(&route(head), SUPPORTED)),
+    })
+}
+
+fn send(max_bytes: usize) -> Call {
     let is_sandbox = Arc::new(AtomicBool::new(false));
     let was_sandbox = Arc::clone(&is_sandbox);
     let weigh =
@@ -54,7 +76,7 @@ pub(crate) fn translate(head: &Parts, path: &[&str], max_bytes: usize) -> Result
             response
         })
     });
-    Ok(call.with_batch(Batch::Copies))
+    call.with_batch(Batch::Copies)
 }
 
 pub(crate) fn refuse(error: &Error) -> Response<String> {

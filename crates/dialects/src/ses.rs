@@ -1,13 +1,14 @@
 //! The two APIs of Amazon SES, whose requests are signed with AWS credentials. This module has what they share.
 
 pub mod event;
+mod identities;
 mod signature;
 mod suppressions;
 pub(crate) mod v1;
 pub(crate) mod v2;
 
 use api::v1::submit_request::Content;
-use api::v1::{Caller, MessageParts, SubmitRequest, WhoAmIRequest};
+use api::v1::{MessageParts, SubmitRequest};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, StatusCode};
@@ -18,7 +19,7 @@ use crate::call::add_header;
 use crate::mail::{
     COMPLAINTS, add_metadata, begins_with, header_lines, idempotency_key, take_options,
 };
-use crate::{Answer, Call, Error};
+use crate::{Answer, Call, Error, lookup};
 
 const CONFIGURATION_SET: &str = "ses:configuration-set";
 /// The quotas of a tenant that has none. AWS defines -1 for that, but clients divide by it and subtract from it.
@@ -119,7 +120,7 @@ fn invocation_key(head: &Parts) -> String {
 
 /// A call that reads the quotas of the key's tenant.
 fn get_quota(answer: fn(&Quota) -> Response<String>) -> Call {
-    Call::of("/postrider.v1.Identity/WhoAmI", WhoAmIRequest::default(), move |caller: Caller| {
+    lookup::caller(move |caller| {
         let quotas = caller.quotas.unwrap_or_default();
         let per_day = Some(quotas.messages_per_day).filter(|quota| *quota > 0);
         let per_second = Some(quotas.messages_per_second).filter(|rate| *rate > 0);

@@ -1,7 +1,10 @@
 //! The read-only calls that applications make besides sending.
 #![cfg(test)]
 
-use api::v1::Caller;
+use api::v1::{
+    Caller, DomainState, ListDomainsResponse, Scope, SendingDomain, Suppression, SuppressionReason,
+    SuppressionScope, WhySuppressedResponse,
+};
 use bytes::Bytes;
 use dialects::{Answer, Dialect};
 use http::Request;
@@ -27,5 +30,83 @@ fn a_tenant_without_a_quota_has_room() {
     for uri in ["/v2/email/account", "/?Action=GetSendQuota"] {
         let (_, body) = get(uri, "AWS4", &Caller::default());
         assert!(body.contains("1000000000.0"), "{body}");
+    }
+}
+
+#[test]
+fn a_key_has_the_scopes_of_sendgrid_that_it_may_use() {
+    let caller = Caller { scopes: vec![Scope::Send.into()], ..Caller::default() };
+    assert_eq!(get("/v3/scopes", "Bearer", &caller).1, r#"{"scopes":["mail.send"]}"#);
+}
+
+#[test]
+fn a_domain_is_verified_only_if_it_can_send() {
+    let statuses =
+        "/?Action=GetIdentityVerificationAttributes&Identities.member.1=a%40shop.example";
+    for (state, is_verified) in [(DomainState::Pending, false), (DomainState::Degraded, true)] {
+        let one = SendingDomain {
+            name: "shop.example".into(),
+            state: state.into(),
+            ..SendingDomain::default()
+        };
+        let all =
+            ListDomainsResponse { domains: vec![one.clone()], ..ListDomainsResponse::default() };
+        for ((status, body), word) in [
+            (get("/domains", "Bearer", &all), "\"verified\""),
+            (get("/domains/shop.example", "Bearer", &one), "\"verified\""),
+            (get("/v4/domains", "Basic", &all), "\"active\""),
+            (get("/v3/domains/shop.example", "Basic", &one), "\"active\""),
+            (get("/v3/whitelabel/domains", "Bearer", &all), "\"valid\":true"),
+            (get("/v2/email/identities", "AWS4", &all), "SUCCESS"),
+            (get("/v2/email/identities/shop.example", "AWS4", &one), "SUCCESS"),
+            (get(statuses, "AWS4", &all), "a@shop.example</key><value><VerificationStatus>Success"),
+        ] {
+            assert_eq!((status, body.contains(word)), (200, is_verified), "{body}");
+        }
+    }
+}
+
+#[test]
+fn an_address_is_only_on_the_list_of_its_reason() {
+    use SuppressionReason::{Complaint, HardBounce, Unsubscribe};
+    let lists = [
+        ("/v3/d/bounces", "Basic", &[HardBounce][..]),
+        ("/v3/d/complaints", "Basic", &[Complaint]),
+        ("/v3/d/unsubscribes", "Basic", &[Unsubscribe]),
+        ("/v3/suppression/bounces", "Bearer", &[HardBounce]),
+        ("/v3/suppression/spam_reports", "Bearer", &[Complaint]),
+        ("/v3/asm/suppressions/global", "Bearer", &[Unsubscribe]),
+        ("/v2/email/suppression/addresses", "AWS4", &[HardBounce, Complaint]),
+    ];
+    for reason in [HardBounce, Complaint, Unsubscribe] {
+        let scope =
+            if reason == HardBounce { SuppressionScope::All } else { SuppressionScope::Bulk };
+        let current =
+            Suppression { reason: reason.into(), scope: scope.into(), ..Suppression::default() };
+        let removed = Suppression { removed_at: Some(Default::default()), ..current.clone() };
+        for (list, scheme, reasons) in lists {
+            let is_listed = |one: &Suppression| {
+                let found = WhySuppressedResponse {
+                    suppressions: vec![one.clone()],
+                    soft_bounces: Vec::new(),
+                };
+                get(&format!("{list}/a@x.example"), scheme, &found).1.contains("a@x.example")
+            };
+            assert_eq!(is_listed(&current), reasons.contains(&reason), "{list} {reason:?}");
+            assert!(!is_listed(&removed), "{list}");
+        }
+    }
+}
+
+#[test]
+fn a_missing_route_is_no_answer() {
+    for (uri, scheme) in [
+        ("/contacts/a@x.example", "Bearer"),
+        ("/v3/suppression/blocks/a@x.example", "Bearer"),
+        ("/v3/d/whitelists/a@x.example", "Basic"),
+        ("/v2/email/templates/a", "AWS4"),
+    ] {
+        let (status, body) = get(uri, scheme, &Caller::default());
+        assert!(matches!(status, 400 | 422) && body.contains("is not supported"), "{uri}: {body}");
     }
 }

@@ -68,6 +68,7 @@ async fn other_vendors_apis_are_views_of_ours() -> anyhow::Result<()> {
     }
     unmarked_mail_obeys_suppressions(&cluster, &acme).await?;
     one_reader_stops_no_batch(&acme).await?;
+    every_route_checks_the_key(&acme).await?;
     cluster.finish().await
 }
 
@@ -116,6 +117,16 @@ async fn one_reader_stops_no_batch(acme: &Vendor) -> anyhow::Result<()> {
         let sent = request.send().await?.error_for_status()?;
         let warning = sent.headers()["postrider-warning"].to_str()?;
         assert!(warning.contains("left out: 1;") && warning.contains("bob"), "{warning}");
+    }
+    Ok(())
+}
+
+async fn every_route_checks_the_key(acme: &Vendor) -> anyhow::Result<()> {
+    for (path, status) in [("/domains", 200), ("/v3/scopes", 200), ("/v3/templates", 400)] {
+        for (key, status) in [(&*acme.key, status), ("a key of nobody at all", 401)] {
+            let request = acme.client.get(format!("http://{}{path}", acme.host)).bearer_auth(key);
+            assert_eq!(request.send().await?.status(), status, "{path}");
+        }
     }
     Ok(())
 }

@@ -6,7 +6,6 @@
 use api::v1::{
     AddSuppressionRequest, ListSuppressionsRequest, ListSuppressionsResponse,
     RemoveSuppressionRequest, RemoveSuppressionResponse, Suppression, SuppressionReason,
-    SuppressionScope, WhySuppressedRequest, WhySuppressedResponse,
 };
 use bytes::Bytes;
 use http::StatusCode;
@@ -16,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::v2::success;
 use crate::form::url_encoded;
-use crate::{Answer, Call, Error, json};
+use crate::{Answer, Call, Error, json, lookup};
 
 const BOUNCE: &str = "BOUNCE";
 const COMPLAINT: &str = "COMPLAINT";
@@ -39,17 +38,9 @@ pub(super) fn put() -> Call {
 }
 
 pub(super) fn get(address: &str, now: Timestamp) -> Call {
-    let address = address.to_owned();
-    let request =
-        WhySuppressedRequest { recipient: address.clone(), ..WhySuppressedRequest::default() };
-    Call::of("/postrider.v1.Suppressions/Why", request, move |found: WhySuppressedResponse| {
-        let is_in_force = |one: &&Suppression| {
-            one.removed_at.is_none()
-                && one.expires_at.is_none_or(|end| end.seconds > now.as_second())
-        };
-        let current = found.suppressions.iter().filter(|one| is_obeyed(one)).find(is_in_force);
+    lookup::suppression(address, now, is_obeyed, |address, found| {
         done(
-            &json!({ "SuppressedDestination": destination(&address, current.ok_or_else(not_found)?) }),
+            &json!({ "SuppressedDestination": destination(address, found.ok_or_else(not_found)?) }),
         )
     })
 }
@@ -111,8 +102,7 @@ pub(super) fn list(head: &Parts) -> Result<Call, Error> {
 }
 
 fn is_obeyed(suppression: &Suppression) -> bool {
-    suppression.scope() == SuppressionScope::All
-        || suppression.reason() == SuppressionReason::Complaint
+    lookup::is_bounce(suppression) || lookup::is_complaint(suppression)
 }
 
 fn destination(address: &str, suppression: &Suppression) -> Value {

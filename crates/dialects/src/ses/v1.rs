@@ -9,15 +9,18 @@ use http::{Response, StatusCode};
 use memchr::{memchr, memchr_iter, memmem};
 use quick_xml::escape::escape;
 
-use super::{Fault, Mail, Quota, get_quota, invocation_key, with_request_id};
+use super::{Fault, Mail, Quota, get_quota, identities, invocation_key, with_request_id};
 use crate::call::response;
-use crate::error::FieldNames;
+use crate::error::{FieldNames, NO_ROUTE};
 use crate::form::{Entry, Form};
 use crate::mail::{from_base64, outcome, recipient, single};
 use crate::{Call, Error, Weight};
 
 const NAMESPACE: &str = "http://ses.amazonaws.com/doc/2010-12-01/";
-const SUPPORTED: &str = "the actions SendEmail, SendRawEmail and GetSendQuota";
+const SUPPORTED: &str = "the actions SendEmail, SendRawEmail, GetSendQuota, GetAccountSendingEnabled, ListIdentities and \
+                         GetIdentityVerificationAttributes";
+/// As at SES, one call can ask for this many.
+const MAX_IDENTITIES: usize = 100;
 /// These change no mail. Text is always sent as UTF-8, and bounces become events.
 const IGNORED: [&str; 11] = [
     "Action",
@@ -59,6 +62,16 @@ pub(crate) fn translate(head: &Parts, body: &Bytes) -> Result<Call, Error> {
             );
             success("GetSendQuota", &result)
         })),
+        b"GetAccountSendingEnabled" => {
+            Ok(get_quota(|_| success("GetAccountSendingEnabled", "<Enabled>true</Enabled>")))
+        }
+        b"ListIdentities" => Ok(identities::names()),
+        b"GetIdentityVerificationAttributes" => {
+            let fields = Form::of(head)?.entries(body).flatten();
+            let asked = fields.filter(|field| field.name.starts_with("Identities.member."));
+            let asked = asked.take(MAX_IDENTITIES).map(|field| field.text());
+            Ok(identities::statuses(asked.collect::<Result<_, _>>()?))
+        }
         other => Err(Error::no_route(&String::from_utf8_lossy(other), SUPPORTED)),
     }
 }
@@ -70,12 +83,12 @@ pub(crate) fn refuse(error: &Error) -> Response<String> {
         Fault::UnknownKey => ("InvalidClientTokenId", status),
         Fault::WrongSignature => ("SignatureDoesNotMatch", status),
         Fault::Denied => ("AccessDenied", status),
-        Fault::NotFound => ("InvalidAction", StatusCode::BAD_REQUEST),
         Fault::Throttled => ("Throttling", StatusCode::BAD_REQUEST),
         Fault::Timeout => ("RequestTimeout", status),
         Fault::Unavailable => ("ServiceUnavailable", status),
         Fault::Internal => ("InternalFailure", status),
-        Fault::Invalid => ("MessageRejected", status),
+        Fault::Invalid if error.reason == NO_ROUTE => ("InvalidAction", status),
+        Fault::Invalid | Fault::NotFound => ("MessageRejected", StatusCode::BAD_REQUEST),
     };
     let side = if status.is_server_error() { "Receiver" } else { "Sender" };
     let message = error.message_with(FIELDS).replace(char::is_control, " ");
@@ -149,7 +162,7 @@ fn raw(fields: &mut Fields) -> Result<Mail, Error> {
     Ok(Mail { parts, raw: Some(raw), ..Mail::default() })
 }
 
-fn success(action: &str, result: &str) -> Response<String> {
+pub(super) fn success(action: &str, result: &str) -> Response<String> {
     with_request_id(|id| {
         let xml = format!(
             "<{action}Response xmlns=\"{NAMESPACE}\"><{action}Result>{result}</{action}Result>\

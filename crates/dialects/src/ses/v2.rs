@@ -7,7 +7,9 @@ use http::{Response, StatusCode, Uri};
 use model::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Fault, Mail, Quota, get_quota, invocation_key, suppressions, with_request_id};
+use super::{
+    Fault, Mail, Quota, get_quota, identities, invocation_key, suppressions, with_request_id,
+};
 use crate::call::{add_header, json_response};
 use crate::dialect::route;
 use crate::error::FieldNames;
@@ -16,7 +18,7 @@ use crate::mail::{add_field, outcome, recipients, single};
 use crate::{Call, Error};
 
 const SEND: &str = "outbound-emails";
-const SUPPORTED: &str = "SendEmail, GetAccount, and the calls for suppressed destinations";
+const SUPPORTED: &str = "SendEmail, GetAccount, GetEmailIdentity, ListEmailIdentities, and the calls for suppressed destinations";
 /// These change no mail. Bounces become events.
 const IGNORED: [&str; 4] = [
     "EndpointId",
@@ -44,6 +46,8 @@ pub(crate) fn translate(head: &Parts, path: &[&str], now: Timestamp) -> Result<C
     match (head.method.as_str(), path.get(2..).unwrap_or_default()) {
         ("POST", [SEND]) => Ok(send(invocation_key(head))),
         ("GET", ["account"]) => Ok(get_quota(account)),
+        ("GET", ["identities"]) => Ok(identities::list()),
+        ("GET", ["identities", identity]) => Ok(identities::get(identity)),
         ("GET", ["suppression", "addresses"]) => suppressions::list(head),
         ("PUT", ["suppression", "addresses"]) => Ok(suppressions::put()),
         ("GET", ["suppression", "addresses", address]) => Ok(suppressions::get(address, now)),

@@ -74,7 +74,11 @@ async fn to_grpc(
     }
     let max_bytes = signatures.max_bytes;
     let now = signatures.clock.now();
-    let translation = Arc::new(dialect.translate(&head, &signed, max_bytes, now)?);
+    let translation =
+        Arc::new(dialect.translate(&head, &signed, max_bytes, now).unwrap_or_else(|error| {
+            body = Body::empty();
+            Call::refusing(error)
+        }));
     let key = dialect.authorization(&head.headers);
     address_to(&mut head, translation.rpc());
     head.headers.remove(header::AUTHORIZATION);
