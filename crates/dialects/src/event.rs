@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use api::METADATA_TAG;
 use api::v1::{Event, EventKind, MessageSummary, SuppressionReason, WebhookFormat};
+use http::StatusCode;
 use jiff::Timestamp;
 
 /// Whether the vendor of `format` has a name for events of this `kind`.
@@ -23,6 +24,11 @@ pub fn has_kind(format: WebhookFormat, kind: EventKind) -> bool {
 /// Whether `event` has a translation into the vendor's `format`.
 pub fn fits(format: WebhookFormat, event: &Event) -> bool {
     has_kind(format, event.kind()) && Source::of(event).is_some()
+}
+
+/// Whether a handler's `status` means "I do not want this event; do not repeat it" to the vendor of `format`.
+pub fn is_declined(format: WebhookFormat, status: StatusCode) -> bool {
+    format == WebhookFormat::Mailgun && status == StatusCode::NOT_ACCEPTABLE
 }
 
 /// The kind of an event, as finely as the vendors tell kinds apart.

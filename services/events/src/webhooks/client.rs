@@ -9,11 +9,11 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::StoredWebhook;
 use api::internal::WebhookSecrets;
-use api::v1::WebhookAttempt;
+use api::v1::{WebhookAttempt, WebhookFormat};
 use model::{Clock, Timestamp, without_addresses};
 use prost::Message as _;
 use reqwest::header::{LOCATION, RETRY_AFTER};
-use reqwest::{Response, redirect};
+use reqwest::{Response, StatusCode, redirect};
 use routing::Dialable;
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
@@ -134,7 +134,7 @@ impl Client {
         match self.send(webhook, request, now).await {
             Ok(answer) => {
                 attempt.status = answer.status().as_u16().into();
-                attempt.succeeded = answer.status().is_success();
+                attempt.succeeded = is_settled(webhook.shown.format(), answer.status());
                 retry_after = answer
                     .headers()
                     .get(RETRY_AFTER)
@@ -182,6 +182,11 @@ impl Client {
             Some(_) | None => format!("{}{}", error.root_cause(), tls_remedy(error.root_cause())),
         }
     }
+}
+
+/// Whether an answer with this `status` ends a request, and shows that the endpoint works.
+fn is_settled(format: WebhookFormat, status: StatusCode) -> bool {
+    status.is_success() || dialects::event::is_declined(format, status)
 }
 
 /// Says where an answer redirects to, if it does.
@@ -242,6 +247,13 @@ mod tests {
         let wrapped = std::io::Error::other(std::io::Error::other(untrusted));
         assert!(tls_remedy(&wrapped).contains("ca_file"));
         assert_eq!(tls_remedy(&std::io::Error::other("refused")), "");
+    }
+
+    #[test]
+    fn only_a_handler_for_mailgun_can_decline_an_event() {
+        assert!(is_settled(WebhookFormat::Mailgun, StatusCode::NOT_ACCEPTABLE));
+        assert!(!is_settled(WebhookFormat::Mailgun, StatusCode::UNAUTHORIZED));
+        assert!(!is_settled(WebhookFormat::Standard, StatusCode::NOT_ACCEPTABLE));
     }
 
     #[test]
