@@ -15,10 +15,18 @@ use crate::Error;
 use crate::error::quoted;
 use crate::json::Field;
 
-/// Frameworks such as Rails pass these on from a MIME message that they have built and not sent. We write our own.
+/// Frameworks such as Rails pass these on from a MIME message that they have built or received. We write our own.
 /// Return-Path is written by the receiver, and bounces become events.
-const GENERATED: [&str; 5] =
-    ["Date", "MIME-Version", "Content-Type", "Content-Transfer-Encoding", "Return-Path"];
+const GENERATED: [&str; 8] = [
+    "Date",
+    "MIME-Version",
+    "Content-Type",
+    "Content-Transfer-Encoding",
+    "Content-Length",
+    "Content-MD5",
+    "DKIM-Signature",
+    "Return-Path",
+];
 /// A longer text is no address. It is refused before it is parsed.
 const MAX_ADDRESS_BYTES: usize = 32 << 10;
 

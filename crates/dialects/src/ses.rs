@@ -104,8 +104,11 @@ fn without_options(raw: &Bytes, request: &mut SubmitRequest) -> Result<Bytes, Er
                     add_metadata(&mut request.tags, name.trim().into(), value.trim().into());
                 }
             }
-            "X-SES-SOURCE-ARN" | "X-SES-FROM-ARN" | "X-SES-RETURN-PATH-ARN" => {}
-            _ => return Err(Error::unsupported(&option.name)),
+            "X-SES-LIST-MANAGEMENT-OPTIONS" | "X-SES-TENANT" => {
+                return Err(Error::unsupported(&option.name));
+            }
+            // ARNs, and the notes of SES in mail that is forwarded.
+            _ => {}
         }
     }
     Ok(raw)

@@ -244,6 +244,24 @@ fn fields_that_mailgun_does_not_use_stop_no_mail() {
     assert!(parts(&sent(MAILGUN, &[], "h:return-path=<b@x.example>")[0]).headers.is_empty());
 }
 
+/// A request to SES for a raw message with this `header`.
+fn ses_raw(header: &str) -> Value {
+    let data = data_encoding::BASE64.encode(format!("{header}\r\nHi").as_bytes());
+    json!({ "Content": { "Raw": { "Data": data } } })
+}
+
+#[test]
+fn the_vendors_notes_in_forwarded_mail_are_no_options() {
+    let mime = format!("{MAILGUN}.mime");
+    let expected = Some(Content::Raw("A: b\r\n\r\nHi".into()));
+    let ses = ses_raw("X-SES-Spam-Verdict: PASS\r\nA: b\r\nX-SES-RECEIPT: a\r\n b\r\n");
+    assert_eq!(sent(SES_V2, &[], ses)[0].content, expected);
+    let mailgun = "message=X-Mailgun-Incoming: Yes\r\nX-Mailgun-Sid: a\r\nA: b\r\n\r\nHi";
+    assert_eq!(sent(&mime, &[], mailgun)[0].content, expected);
+    assert!(refused(SES_V2, &[], ses_raw("X-SES-TENANT: a\r\n")).body().contains("X-SES-TENANT"));
+    assert!(refused(&mime, &[], "message=X-Mailgun-Template-Name: a").body().contains("Template"));
+}
+
 #[test]
 fn a_form_that_is_cut_off_sends_nothing() {
     let form = multipart(&[("to", "a@x.example"), ("\"o:testmode\"", "yes")]);

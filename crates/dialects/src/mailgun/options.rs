@@ -22,6 +22,9 @@ const FIELDS: [(&str, &str); 11] = [
     ("track-clicks", "o:tracking-clicks"),
     ("track-opens", "o:tracking-opens"),
 ];
+/// The beginnings of the fields that would change a mail. All others are Mailgun's notes in mail that is forwarded.
+const UNSUPPORTED: [&str; 4] =
+    ["archive-to", "recipient-variables", "template", "time-zone-localize"];
 /// The maximum bytes of X-Mailgun-Variables, which is not weighed before it is parsed. No tags can be so large.
 const MAX_VARIABLES_BYTES: usize = 16 << 10;
 /// The names of zones that have a meaning. RFC 2822 reads all others as UTC, so mail would leave at the wrong hour.
@@ -67,8 +70,13 @@ impl Options {
     pub(super) fn set_by_field(&mut self, name: &str, value: &str) -> Result<(), Error> {
         let short = name.get(HEADER_PREFIX.len()..).unwrap_or_default().to_ascii_lowercase();
         if short != "variables" {
-            let known = FIELDS.iter().find(|(field, _)| *field == short);
-            return self.set(known.ok_or_else(|| Error::unsupported(name))?.1, value);
+            return match FIELDS.iter().find(|(field, _)| *field == short) {
+                Some((_, option)) => self.set(option, value),
+                None if UNSUPPORTED.iter().any(|it| short.starts_with(it)) => {
+                    Err(Error::unsupported(name))
+                }
+                None => Ok(()),
+            };
         }
         let fits = Some(value).filter(|value| value.len() <= MAX_VARIABLES_BYTES);
         let variables =
