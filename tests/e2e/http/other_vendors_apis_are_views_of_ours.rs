@@ -13,7 +13,7 @@ use model::{Clock as _, SystemClock};
 use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
 use tests::{Cluster, Http, HttpAnswer, PATIENCE, Setup, eventually};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::every_protocol_gives_the_same_mail::{counted, received};
@@ -131,6 +131,19 @@ async fn every_route_checks_the_key(acme: &Vendor) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The answer of SendGrid's API to a client that writes its whole `body` before it reads.
+async fn raw_answer(acme: &Vendor, key: &str, body: &[u8]) -> anyhow::Result<String> {
+    let mut client = TcpStream::connect(&acme.host).await?;
+    let head = format!(
+        "POST /v3/mail/send HTTP/1.1\r\nHost: a\r\nConnection: close\r\nAuthorization: Bearer {key}\r\nContent-Length: {}\r\n\r\n",
+        body.len()
+    );
+    client.write_all(&[head.as_bytes(), body].concat()).await?;
+    let mut answer = String::new();
+    client.read_to_string(&mut answer).await?;
+    Ok(answer)
+}
+
 /// Begins more large bodies than all memory for arriving mail could hold, with only the id of the credentials.
 async fn stall_signed_bodies(acme: &Vendor) -> anyhow::Result<Vec<TcpStream>> {
     let time = now();
@@ -179,8 +192,8 @@ async fn each_sends_once(acme: &Vendor) -> anyhow::Result<String> {
         "from": { "name": "Shop", "email": "orders@acme.example" }, "personalizations": [{ "to": [{ "email": TO }] }],
         "subject": "Hello", "content": [{ "type": "text/plain", "value": "Thanks" }], "custom_args": { "email-id": 1 },
     });
-    let sent = acme.http.request("POST /v3/mail/send")?.body(mail.to_string()).send().await?;
-    assert!(sent.status() == 202 && sent.headers().contains_key("x-message-id"), "{sent:?}");
+    let sent = raw_answer(acme, &acme.key, mail.to_string().as_bytes()).await?;
+    assert!(sent.starts_with("HTTP/1.1 202") && sent.contains("X-Message-Id: "), "{sent}");
     Ok(answers.pop_first().context("no answer")?.0)
 }
 

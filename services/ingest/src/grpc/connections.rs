@@ -341,6 +341,8 @@ fn server() -> auto::Builder<TokioExecutor> {
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
+        // Some clients look a header up by its usual spelling, such as X-Message-Id.
+        .title_case_headers(true)
         // There is one buffer in each direction. The first also limits the headers.
         .max_buf_size(WINDOW_BYTES as usize / 2);
     builder
