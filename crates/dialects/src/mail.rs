@@ -122,8 +122,11 @@ pub(crate) fn from_base64(field: &str, text: &[u8]) -> Result<Bytes, Error> {
     decoded.map(Bytes::from).map_err(|_| Error::invalid(field, "is not base64; encode it"))
 }
 
-/// Takes the header fields whose names begin with `prefix` out of a MIME message. They are the vendor's options.
-pub(crate) fn take_options(raw: &Bytes, prefix: &str) -> Result<(Vec<HeaderField>, Bytes), Error> {
+/// Takes the header fields that begin with one of `prefixes` out of a MIME message. They are for the vendor.
+pub(crate) fn take_options(
+    raw: &Bytes,
+    prefixes: &[&str],
+) -> Result<(Vec<HeaderField>, Bytes), Error> {
     const MAX_OPTIONS: usize = 100;
     let mut options = Vec::<HeaderField>::new();
     let mut kept = Vec::new();
@@ -132,7 +135,8 @@ pub(crate) fn take_options(raw: &Bytes, prefix: &str) -> Result<(Vec<HeaderField
     for line in header_lines(raw) {
         header_length += line.len();
         let is_folded = line.starts_with(b" ") || line.starts_with(b"\t");
-        is_option = if is_folded { is_option } else { begins_with(line, prefix) };
+        is_option =
+            if is_folded { is_option } else { prefixes.iter().any(|it| begins_with(line, it)) };
         if !is_option {
             kept.extend_from_slice(line);
             continue;
@@ -148,7 +152,7 @@ pub(crate) fn take_options(raw: &Bytes, prefix: &str) -> Result<(Vec<HeaderField
         }
         if options.len() > MAX_OPTIONS {
             return Err(Error::invalid(
-                prefix,
+                &prefixes.join(", "),
                 format!("begins more than {MAX_OPTIONS} fields; remove some"),
             ));
         }

@@ -59,12 +59,13 @@ enum Fault {
 
 impl Mail {
     fn into_request(self, idempotency_key: String) -> Result<SubmitRequest, Error> {
-        let Self { parts, raw, tags, configuration_set } = self;
+        let Self { mut parts, raw, tags, configuration_set } = self;
         let mut request = SubmitRequest {
             idempotency_key,
             obeyed_suppressions: Some(COMPLAINTS),
             ..SubmitRequest::default()
         };
+        parts.headers.retain(|field| !field.name.eq_ignore_ascii_case("Message-ID"));
         let content = match raw {
             None => Content::Parts(parts),
             Some(raw) => {
@@ -87,9 +88,11 @@ impl Mail {
 }
 
 /// Moves the options in the fields `X-SES-` of a raw message to `request`.
+///
+/// Also removes the Message-ID. SES replaces it, so applications look for the id of its answer in replies.
 fn without_options(raw: &Bytes, request: &mut SubmitRequest) -> Result<Bytes, Error> {
     const MAX_TAGS: usize = 1000;
-    let (options, raw) = take_options(raw, "X-SES-")?;
+    let (options, raw) = take_options(raw, &["X-SES-", "Message-ID:"])?;
     for option in options {
         match &*option.name.to_ascii_uppercase() {
             "X-SES-CONFIGURATION-SET" => {
@@ -107,7 +110,7 @@ fn without_options(raw: &Bytes, request: &mut SubmitRequest) -> Result<Bytes, Er
             "X-SES-LIST-MANAGEMENT-OPTIONS" | "X-SES-TENANT" => {
                 return Err(Error::unsupported(&option.name));
             }
-            // ARNs, and the notes of SES in mail that is forwarded.
+            // The Message-ID, ARNs, and the notes of SES in mail that is forwarded.
             _ => {}
         }
     }

@@ -263,6 +263,15 @@ fn the_vendors_notes_in_forwarded_mail_are_no_options() {
 }
 
 #[test]
+fn ses_replaces_the_message_id() {
+    let raw = ses_raw("Message-Id:\r\n <1@x.example>\r\nA: b\r\n");
+    assert_eq!(sent(SES_V2, &[], raw)[0].content, Some(Content::Raw("A: b\r\n\r\nHi".into())));
+    let headers = json!([{ "Name": "Message-ID", "Value": "<1@x.example>" }]);
+    let simple = json!({ "Content": { "Simple": { "Headers": headers } } });
+    assert!(parts(&sent(SES_V2, &[], simple)[0]).headers.is_empty());
+}
+
+#[test]
 fn a_form_that_is_cut_off_sends_nothing() {
     let form = multipart(&[("to", "a@x.example"), ("\"o:testmode\"", "yes")]);
     for length in 1..form.len() - "\r\n".len() {

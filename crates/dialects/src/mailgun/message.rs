@@ -126,7 +126,7 @@ impl Message {
 
     fn in_mime(mut self) -> Result<SubmitRequest, Error> {
         check_lists(&self.parts)?;
-        let (fields, raw) = take_options(&self.mime, HEADER_PREFIX)?;
+        let (fields, raw) = take_options(&self.mime, &[HEADER_PREFIX])?;
         for field in fields {
             self.options.set_by_field(&field.name, &field.value)?;
         }
