@@ -88,7 +88,9 @@ include!(concat!(env!("OUT_DIR"), "/clients.rs"));
 
 /// The longest name of a tag, in bytes.
 pub const TAG_NAME_LIMIT: usize = 255;
-/// The tag that holds a message's header field X-Metadata. Some formats of webhooks show it as that field again.
+/// The beginning of the name of a tag that holds a header field. Some formats of webhooks show it as that field again.
+pub const FIELD_TAG_PREFIX: &str = "h:";
+/// The tag that holds a message's header field X-Metadata.
 pub const METADATA_TAG: &str = "h:X-Metadata";
 
 /// The compiled `.proto` files of the public API, for gRPC reflection and [`json`].

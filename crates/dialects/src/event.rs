@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use api::METADATA_TAG;
+use api::FIELD_TAG_PREFIX;
 use api::v1::{Event, EventKind, MessageSummary, SuppressionReason, WebhookFormat};
 use http::StatusCode;
 use jiff::Timestamp;
@@ -119,14 +119,16 @@ impl<'a> Source<'a> {
         self.tags().into_iter().filter(|(_, value)| !value.is_empty()).collect()
     }
 
-    /// The header field X-Metadata of the message.
-    pub(crate) fn metadata(&self) -> Option<&'a str> {
-        self.event.tags.get(METADATA_TAG).map(String::as_str)
+    /// The header fields that were kept as tags, such as X-Metadata.
+    pub(crate) fn fields(&self) -> BTreeMap<&'a str, &'a str> {
+        let tags = self.event.tags.iter();
+        tags.filter_map(|(name, value)| Some((name.strip_prefix(FIELD_TAG_PREFIX)?, &**value)))
+            .collect()
     }
 
     fn tags(&self) -> BTreeMap<&'a str, &'a str> {
         let all = self.event.tags.iter().map(|(name, value)| (&**name, &**value));
-        all.filter(|(name, _)| *name != METADATA_TAG).collect()
+        all.filter(|(name, _)| !name.starts_with(FIELD_TAG_PREFIX)).collect()
     }
 
     /// The server's reply in one line, or else what went wrong.

@@ -2,6 +2,7 @@
 
 pub(crate) mod clean;
 pub(crate) mod outcome;
+pub(crate) mod own_fields;
 
 use std::collections::{BTreeSet, HashMap};
 

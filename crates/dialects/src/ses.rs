@@ -16,6 +16,7 @@ use model::MessageId;
 
 pub use self::signature::Signature;
 use crate::call::add_header;
+use crate::mail::own_fields::keep_own_fields;
 use crate::mail::{
     COMPLAINTS, add_metadata, begins_with, header_lines, idempotency_key, take_options,
 };
@@ -83,7 +84,7 @@ impl Mail {
         {
             add_metadata(&mut request.tags, name, value);
         }
-        Ok(SubmitRequest { content: Some(content), ..request })
+        Ok(keep_own_fields(SubmitRequest { content: Some(content), ..request }))
     }
 }
 

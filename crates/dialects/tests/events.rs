@@ -10,6 +10,7 @@ fn event(kind: EventKind) -> Event {
         ("welcome", ""),
         ("order", "17"),
         ("event", "forged"),
+        ("h:X-Order", "42"),
         (api::METADATA_TAG, r#"{"id": 7}"#),
     ];
     Event {
@@ -152,6 +153,7 @@ fn ids_tags_and_the_address_come_back_as_they_were_given() {
         (&sendgrid["order"], json!("17")),
         (&sendgrid["event"], json!("bounce")),
         (&ses["mail"]["messageId"], json!("m")),
+        (&ses["mail"]["headers"][6], json!({ "name": "X-Order", "value": "42" })),
         (&ses["mail"]["tags"]["order"], json!(["17"])),
         (&ses["bounce"]["bouncedRecipients"][0]["emailAddress"], json!(ann)),
     ] {

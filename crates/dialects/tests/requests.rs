@@ -136,9 +136,11 @@ fn every_dialect_gives_the_same_request() {
     ]);
     let complaints = ObeyedSuppressions { complaints: true, unsubscribes: false };
     let both = ObeyedSuppressions { complaints: true, unsubscribes: true };
-    assert_eq!(sent(RESEND, &[], resend), [receipt(complaints)]);
+    let mut with_field = receipt(complaints);
+    with_field.tags.insert("h:X-A".into(), "b".into());
+    assert_eq!(sent(RESEND, &[], resend), [with_field.clone()]);
     assert_eq!(sent(SENDGRID, &[], sendgrid), [receipt(both)]);
-    assert_eq!(sent(SES_V2, &[], ses), [receipt(complaints)]);
+    assert_eq!(sent(SES_V2, &[], ses), [with_field]);
     assert_eq!(sent(&format!("{MAILGUN}?v:order=17"), &MULTIPART, mailgun), [receipt(both)]);
 }
 
@@ -269,6 +271,15 @@ fn ses_replaces_the_message_id() {
     let headers = json!([{ "Name": "Message-ID", "Value": "<1@x.example>" }]);
     let simple = json!({ "Content": { "Simple": { "Headers": headers } } });
     assert!(parts(&sent(SES_V2, &[], simple)[0]).headers.is_empty());
+}
+
+#[test]
+fn own_fields_of_a_raw_message_become_tags_if_they_fit() {
+    let long = "x".repeat(5000);
+    let header =
+        format!("X-Long: {long}\r\nX-EMAIL-ID:\r\n 42\r\nX-Postrider-Class: bulk\r\nA: b\r\n");
+    let tags = sent(SES_V2, &[], ses_raw(&header)).remove(0).tags;
+    assert_eq!(tags, [("h:X-EMAIL-ID".into(), "42".into())].into());
 }
 
 #[test]

@@ -78,11 +78,12 @@ fn details(source: &Source<'_>) -> Option<(&'static str, Value)> {
     })
 }
 
-/// The header fields from which django-anymail reads tags and metadata.
+/// The sender's own header fields. django-anymail reads its tags and metadata from them.
 fn headers(source: &Source<'_>) -> Value {
     let labels = source.labels();
     let labels = (!labels.is_empty())
         .then(|| json!({ "name": "X-Tags", "value": json!(labels).to_string() }));
-    let metadata = source.metadata().map(|text| json!({ "name": "X-Metadata", "value": text }));
-    labels.into_iter().chain(metadata).collect()
+    let fields =
+        source.fields().into_iter().map(|(name, value)| json!({ "name": name, "value": value }));
+    labels.into_iter().chain(fields).collect()
 }

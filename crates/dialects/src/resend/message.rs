@@ -6,6 +6,7 @@ use model::Timestamp;
 
 use crate::Error;
 use crate::json::{Field, Object};
+use crate::mail::own_fields::keep_own_fields;
 use crate::mail::{COMPLAINTS, add_field, add_metadata, recipients};
 
 pub(super) fn message(field: Field) -> Result<SubmitRequest, Error> {
@@ -35,7 +36,7 @@ pub(super) fn message(field: Field) -> Result<SubmitRequest, Error> {
     for (name, value) in email.take("tags").list(tag)? {
         add_metadata(&mut request.tags, name, value);
     }
-    email.finish(request)
+    email.finish(keep_own_fields(request))
 }
 
 fn attachment(field: Field) -> Result<Attachment, Error> {

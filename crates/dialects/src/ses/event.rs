@@ -45,8 +45,7 @@ fn mail(source: &Source<'_>) -> Value {
         ("Message-ID", &*message.header_message_id),
     ];
     let labels = source.labels().into_iter().map(|label| ("X-Tag", label));
-    let headers =
-        common.into_iter().chain(labels).chain(source.metadata().map(|text| ("X-Metadata", text)));
+    let headers = common.into_iter().chain(labels).chain(source.fields());
     json!({
         "timestamp": iso(source.accepted_at()),
         "messageId": source.event.message_id,
