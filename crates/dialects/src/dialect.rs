@@ -76,6 +76,18 @@ impl Dialect {
         }
     }
 
+    /// The header [`authorization`](Self::authorization) without the prefix of the vendor's keys, if it has one. Users
+    /// put that before our keys, because some frameworks check it.
+    pub fn without_key_prefix(self, headers: &HeaderMap) -> Option<HeaderValue> {
+        let prefix = match self {
+            Self::Resend => "re_",
+            Self::Mailgun => "key-",
+            Self::SendGrid => "SG.",
+            Self::SesV1 | Self::SesV2 => return None,
+        };
+        format!("Bearer {}", credentials(headers, "bearer")?.strip_prefix(prefix)?).parse().ok()
+    }
+
     /// Finds the call for a request. `signed_body` is empty unless the dialect [is signed](Self::is_signed). No request
     /// grows to more than about `max_bytes`.
     pub fn translate(

@@ -122,8 +122,11 @@ async fn one_reader_stops_no_batch(acme: &Vendor) -> anyhow::Result<()> {
 }
 
 async fn every_route_checks_the_key(acme: &Vendor) -> anyhow::Result<()> {
-    for (path, status) in [("/domains", 200), ("/v3/scopes", 200), ("/v3/templates", 400)] {
+    for (path, prefix, status) in
+        [("/domains", "re_", 200), ("/v3/scopes", "SG.", 200), ("/v3/templates", "", 400)]
+    {
         for (key, status) in [(&*acme.key, status), ("a key of nobody at all", 401)] {
+            let key = format!("{prefix}{key}");
             let request = acme.client.get(format!("http://{}{path}", acme.host)).bearer_auth(key);
             assert_eq!(request.send().await?.status(), status, "{path}");
         }

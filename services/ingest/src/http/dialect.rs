@@ -83,6 +83,12 @@ async fn to_grpc(
     address_to(&mut head, translation.rpc());
     head.headers.remove(header::AUTHORIZATION);
     head.headers.extend(key.map(|key| (header::AUTHORIZATION, key)));
+    // A key that was taken over from the vendor has the prefix as a part of its secret.
+    if let Some(bare) = dialect.without_key_prefix(&head.headers)
+        && signatures.keys.identify(&head.headers).is_none()
+    {
+        head.headers.insert(header::AUTHORIZATION, bare);
+    }
     head.extensions.insert(translation.batch());
     let weighing = Arc::clone(&translation);
     let converting = Arc::clone(&translation);

@@ -25,7 +25,7 @@ use crate::grpc::unproven::{Hold, Unproven};
 
 /// Checks signed requests.
 pub(crate) struct Signatures {
-    keys: Arc<Keys>,
+    pub(super) keys: Arc<Keys>,
     memory: Arc<Memory>,
     pub(super) clock: Arc<dyn Clock>,
     /// The maximum size of a call.
