@@ -61,6 +61,12 @@ impl Dialect {
         matches!(self, Self::SesV1 | Self::SesV2)
     }
 
+    /// Whether the body must be decompressed before its call converts it. A signed body is needed sooner, so it cannot be.
+    pub fn is_gzipped(self, head: &Parts) -> bool {
+        let encoding = header_text(head, "content-encoding");
+        !self.is_signed() && encoding.is_some_and(|name| name.eq_ignore_ascii_case("gzip"))
+    }
+
     /// The header `authorization` as our own API reads it.
     pub fn authorization(self, headers: &HeaderMap) -> Option<HeaderValue> {
         match (self, credentials(headers, "basic")) {
@@ -97,8 +103,11 @@ impl Dialect {
         max_bytes: usize,
         now: Timestamp,
     ) -> Result<Call, Error> {
-        if header_text(head, "content-encoding").is_some_and(|name| name != "identity") {
-            let problem = "Content-Encoding: compression is not supported; send the body as it is";
+        let is_encoded =
+            header_text(head, "content-encoding").is_some_and(|name| name != "identity");
+        if is_encoded && !self.is_gzipped(head) {
+            let problem =
+                "Content-Encoding: this compression is not supported; send the body as it is";
             let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return Err(Error::new(status, "COMPRESSION_UNKNOWN", problem));
         }

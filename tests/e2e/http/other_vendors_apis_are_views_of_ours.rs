@@ -3,11 +3,13 @@
 //! `make interop WHAT=vendors` runs the vendors' own clients.
 
 use std::collections::BTreeSet;
+use std::io::Write as _;
 
 use anyhow::Context as _;
 use api::v1::{Event, EventKind};
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
+use flate2::write::GzEncoder;
 use futures_util::TryStreamExt as _;
 use model::{Clock as _, SystemClock};
 use reqwest::{Client, RequestBuilder};
@@ -112,13 +114,21 @@ async fn one_reader_stops_no_batch(acme: &Vendor) -> anyhow::Result<()> {
         .map(|to| json!({ "to": [{ "email": to }], "bcc": [{ "email": "zoe@gmail.example" }] }));
     let sendgrid =
         json!({ "from": { "email": "orders@acme.example" }, "personalizations": copies });
-    let sendgrid = acme.http.request("POST /v3/mail/send")?.body(sendgrid.to_string());
+    let sendgrid = gzipped(acme, sendgrid.to_string().as_bytes())?;
     for request in [acme.mailgun(&acme.key, mailgun), sendgrid] {
         let sent = request.send().await?.error_for_status()?;
         let warning = sent.headers()["postrider-warning"].to_str()?;
         assert!(warning.contains("left out: 1;") && warning.contains("bob"), "{warning}");
     }
     Ok(())
+}
+
+/// A request to SendGrid's API with a compressed `body`.
+fn gzipped(acme: &Vendor, body: &[u8]) -> anyhow::Result<RequestBuilder> {
+    let mut packed = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    packed.write_all(body)?;
+    let request = acme.http.request("POST /v3/mail/send")?.header("content-encoding", "gzip");
+    Ok(request.body(packed.finish()?))
 }
 
 async fn every_route_checks_the_key(acme: &Vendor) -> anyhow::Result<()> {
@@ -169,6 +179,8 @@ async fn nothing_is_sent(acme: &Vendor) -> anyhow::Result<()> {
     let refused =
         HttpAnswer::to(acme.http.request("POST /emails/batch")?.body(batch.to_string())).await?;
     assert_eq!((refused.status, &refused.json["name"]), (422, &json!("validation_error")));
+    let bomb = HttpAnswer::to(gzipped(acme, &vec![b' '; 33 << 20])?).await?;
+    assert!(text(&bomb.json["errors"][0]["message"])?.contains("decompressed"), "{bomb:?}");
     let test = format!("{MAILGUN_FORM}&o:testmode=yes");
     assert_eq!(HttpAnswer::to(acme.mailgun(&acme.key, test)).await?.status, 200);
     let refused =

@@ -30,7 +30,7 @@ use tonic::Status;
 
 use self::body::{BodyReader, CallKind};
 pub(crate) use self::body::{FRAME_HEADER, Framing, JsonBody, read_timeout, too_slow};
-use self::compression::Compression;
+pub(crate) use self::compression::Compression;
 use self::entries::Shape;
 use super::connections::{Call, Peer};
 use crate::config::Config;

@@ -19,7 +19,7 @@ use tonic_types::StatusExt as _;
 use super::answer::Answers;
 use super::request::address_to;
 use super::{Signatures, call};
-use crate::grpc::admission::{Framing, JsonBody};
+use crate::grpc::admission::{Compression, Framing, JsonBody};
 use crate::grpc::connections::Peer;
 
 pub(super) async fn serve(
@@ -73,10 +73,12 @@ async fn to_grpc(
         body = signed.clone().into();
     }
     let max_bytes = signatures.max_bytes;
+    let mut compression = dialect.is_gzipped(&head).then_some(Compression::Gzip);
     let now = signatures.clock.now();
     let translation =
         Arc::new(dialect.translate(&head, &signed, max_bytes, now).unwrap_or_else(|error| {
             body = Body::empty();
+            compression = None;
             Call::refusing(error)
         }));
     let key = dialect.authorization(&head.headers);
@@ -94,6 +96,7 @@ async fn to_grpc(
     let converting = Arc::clone(&translation);
     head.extensions.insert(JsonBody {
         framing: Framing::Whole,
+        compression,
         arrived,
         weigh: Arc::new(move |body: &Bytes| weighing.weigh(body)),
         convert: Arc::new(move |body: Bytes, _, frame: &mut Vec<u8>| {

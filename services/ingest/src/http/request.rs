@@ -61,6 +61,7 @@ pub(super) fn to_grpc(request: Request) -> Result<(&'static Endpoint, Request), 
             Exchange::Lines => Framing::Lines,
             Exchange::Objects | Exchange::Events => Framing::Whole,
         },
+        compression: None,
         arrived: None,
         weigh: Arc::new(|body: &Bytes| Weight { bytes: body.len(), entries: count_values(body) }),
         convert: Arc::new(move |body: Bytes, index, frame: &mut Vec<u8>| {

@@ -16,7 +16,7 @@ const ACCEPTED: &str = "identity,gzip,deflate,zstd";
 
 /// How a client compresses its messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Compression {
+pub(crate) enum Compression {
     Gzip,
     Deflate,
     Zstd,

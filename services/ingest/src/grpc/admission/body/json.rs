@@ -9,8 +9,9 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use dialects::Weight;
 use tonic::{Code, Status};
 
+use super::super::compression::Compression;
 use super::super::entries::MAX_ENTRIES;
-use super::{BodyReader, FRAME_HEADER, Messages, framed, read_timeout, too_slow};
+use super::{BodyReader, FRAME_HEADER, Messages, framed, read_timeout, too_slow, unpack_failed};
 
 /// A longer text is parsed on a blocking thread. A text of unknown length is first charged this much.
 const SMALL_BYTES: usize = 64 << 10;
@@ -26,6 +27,8 @@ type Weigh = dyn Fn(&Bytes) -> Weight + Send + Sync;
 #[derive(Clone)]
 pub(crate) struct JsonBody {
     pub(crate) framing: Framing,
+    /// The compression of a whole body.
+    pub(crate) compression: Option<Compression>,
     /// The memory of a body that has been read and charged already, because it is signed.
     pub(crate) arrived: Option<Arc<Permit>>,
     pub(crate) weigh: Arc<Weigh>,
@@ -52,6 +55,10 @@ impl Messages {
             return Ok(None);
         }
         let (text, _arriving) = self.text(json.framing).await?;
+        let (text, _unpacked) = match json.compression {
+            Some(compression) => self.reader.unpack_text(text, compression).await?,
+            None => (text, None),
+        };
         let index = self.converted;
         self.converted += 1;
         self.reader.convert(text, json, index).await.map(Some)
@@ -126,6 +133,26 @@ impl Messages {
 }
 
 impl BodyReader {
+    /// Measures the text in `packed`, acquires memory for it, and only then unpacks it.
+    async fn unpack_text(
+        &self,
+        packed: Bytes,
+        compression: Compression,
+    ) -> Result<(Bytes, Option<Permit>), Status> {
+        let too_large = || self.too_large("the decompressed call has");
+        let max_bytes = self.max_bytes;
+        let measured = packed.clone();
+        let length = self.compute(max_bytes, move || compression.measure(&measured, max_bytes));
+        let length = length.await?.map_err(unpack_failed)?.ok_or_else(too_large)?;
+        let permit = match &self.tenant {
+            Some(tenant) => Some(or_busy(self.memory.arriving(tenant, length)).await?),
+            None => None,
+        };
+        let text = self.compute(length, move || compression.unpack(&packed, length));
+        let text = text.await?.map_err(unpack_failed)?.ok_or_else(too_large)?;
+        Ok((Bytes::from(text).slice(FRAME_HEADER..), permit))
+    }
+
     /// Counts the entries of `text`, acquires memory for them, and only then parses it.
     async fn convert(&self, text: Bytes, json: JsonBody, index: usize) -> Result<Bytes, Status> {
         let weigh = Arc::clone(&json.weigh);
