@@ -12,6 +12,7 @@ mod problem_details;
 mod request;
 mod routes;
 mod signatures;
+mod unread;
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};

@@ -181,6 +181,8 @@ async fn nothing_is_sent(acme: &Vendor) -> anyhow::Result<()> {
     assert_eq!((refused.status, &refused.json["name"]), (422, &json!("validation_error")));
     let bomb = HttpAnswer::to(gzipped(acme, &vec![b' '; 33 << 20])?).await?;
     assert!(text(&bomb.json["errors"][0]["message"])?.contains("decompressed"), "{bomb:?}");
+    let refused = raw_answer(acme, "a key of nobody at all", &vec![b' '; 20 << 20]).await?;
+    assert!(refused.starts_with("HTTP/1.1 401"), "{refused}");
     let test = format!("{MAILGUN_FORM}&o:testmode=yes");
     assert_eq!(HttpAnswer::to(acme.mailgun(&acme.key, test)).await?.status, 200);
     let refused =

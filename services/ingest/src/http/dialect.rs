@@ -8,8 +8,8 @@ use access::refusal::violations::status;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::header;
 use axum::http::request::Parts;
+use axum::http::{Version, header};
 use axum::response::Response;
 use bytes::Bytes;
 use dialects::{Answer, Call, Dialect, Error};
@@ -18,6 +18,7 @@ use tonic_types::StatusExt as _;
 
 use super::answer::Answers;
 use super::request::address_to;
+use super::unread::Unread;
 use super::{Signatures, call};
 use crate::grpc::admission::{Compression, Framing, JsonBody};
 use crate::grpc::connections::Peer;
@@ -28,9 +29,20 @@ pub(super) async fn serve(
     signatures: &Signatures,
     request: Request,
 ) -> Response {
-    let uri = request.uri().clone();
-    let answered = answer(dialect, grpc, signatures, request).await;
-    answered.unwrap_or_else(|error| dialect.refuse(&uri, &error).map(Body::from))
+    let (head, body) = request.into_parts();
+    let uri = head.uri.clone();
+    // A client that expects "100 Continue" has not begun to send, and HTTP/2 can end one stream alone.
+    let is_sending = head.version < Version::HTTP_2 && !head.headers.contains_key(header::EXPECT);
+    let unread = Unread::new(body);
+    match answer(dialect, grpc, signatures, head, Body::new(unread.clone())).await {
+        Ok(response) => response,
+        Err(error) => {
+            if is_sending {
+                unread.discard().await;
+            }
+            dialect.refuse(&uri, &error).map(Body::from)
+        }
+    }
 }
 
 /// Makes the call. For a list, goes on until a page has something to show.
@@ -38,9 +50,9 @@ async fn answer(
     dialect: Dialect,
     grpc: Router,
     signatures: &Signatures,
-    request: Request,
+    mut head: Parts,
+    mut body: Body,
 ) -> Result<Response, Error> {
-    let (mut head, mut body) = request.into_parts();
     let peer = head.extensions.get::<Arc<Peer>>().cloned();
     loop {
         let translated = to_grpc(dialect, signatures, head.clone(), body).await;
