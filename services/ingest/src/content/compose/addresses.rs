@@ -1,5 +1,7 @@
 //! Parses addresses with names, as people and programs write them, and formats them for a header.
 
+use std::collections::HashSet;
+
 use access::refusal::violations::{Violations, quoted};
 use model::{Address, mailboxes};
 
@@ -56,7 +58,7 @@ pub(super) fn all_named(field: &str, texts: &[String], violations: &mut Violatio
         .collect()
 }
 
-/// Like [`all_named`], but an entry can be empty, or have several addresses.
+/// Like [`all_named`], but an entry can be empty, or have several addresses. A repeated address counts once.
 pub(super) fn all_listed(field: &str, texts: &[String], violations: &mut Violations) -> Vec<Named> {
     let mut all = Vec::new();
     for (index, text) in texts.iter().enumerate() {
@@ -65,6 +67,8 @@ pub(super) fn all_listed(field: &str, texts: &[String], violations: &mut Violati
             all.extend(split(text).filter_map(|one| named(&field, one, violations)));
         }
     }
+    let mut seen = HashSet::new();
+    all.retain(|one| seen.insert(one.address.clone()));
     all
 }
 
@@ -105,4 +109,19 @@ fn encoded(Named { name, address }: &Named) -> String {
         return address.to_string();
     }
     format!("{} <{address}>", phrase(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_has_each_address_once() {
+        let texts = ["Ann <a@x.example>, b@x.example", "a@X.example"].map(String::from);
+        let all = all_listed("reply_to", &texts, &mut Violations::default());
+        assert_eq!(
+            address_field("Reply-To", &all),
+            "Reply-To: Ann <a@x.example>,\r\n b@x.example\r\n"
+        );
+    }
 }
