@@ -499,7 +499,18 @@ fn a_time_of_delivery_is_never_guessed() {
     for (zone, seconds) in [("GMT", 7200), ("UTC", 7200), ("%2B0100 (CET)", 3600), ("EST", 25200)] {
         assert_eq!(sent(MAILGUN, &[], form(zone))[0].send_at.unwrap().seconds, seconds);
     }
-    assert!(refused(MAILGUN, &[], form("CET")).body().contains("o:deliverytime"));
+    for zone in ["CET", "PM GMT", ""] {
+        assert!(refused(MAILGUN, &[], form(zone)).body().contains("o:deliverytime"));
+    }
+    for time in [
+        "Fri Jan 02 1970 00:00:00 GMT",
+        "Fri Jan  2 00:00:00 UTC 1970",
+        "Fri Jan 02 1970 01:00:00 GMT%2B0100 (Central European Time)",
+        "Thursday, January 1, 1970 19:00 -05:00",
+    ] {
+        let message = sent(MAILGUN, &[], format!("o:deliverytime={time}")).remove(0);
+        assert_eq!(message.send_at.unwrap().seconds, 86_400, "{time}");
+    }
 }
 
 /// The signature is botocore's.

@@ -5,7 +5,7 @@ use api::v1::{MessageTracking, ObeyedSuppressions, SubmitRequest};
 use crate::Error;
 use crate::error::quoted;
 use crate::json;
-use crate::mail::{add_label, add_metadata};
+use crate::mail::{add_label, add_metadata, begins_with};
 
 pub(super) const HEADER_PREFIX: &str = "X-Mailgun-";
 /// The header fields, in lower case and without the prefix, each with the option that it sets.
@@ -28,8 +28,9 @@ const UNSUPPORTED: [&str; 4] =
 /// The maximum bytes of X-Mailgun-Variables, which is not weighed before it is parsed. No tags can be so large.
 const MAX_VARIABLES_BYTES: usize = 16 << 10;
 /// The names of zones that have a meaning. RFC 2822 reads all others as UTC, so mail would leave at the wrong hour.
-const ZONES: [&str; 12] =
-    ["UT", "UTC", "GMT", "Z", "EST", "EDT", "CST", "CDT", "MST", "MDT", "PST", "PDT"];
+const ZONES: [&str; 11] =
+    ["UT", "GMT", "Z", "EST", "EDT", "CST", "CDT", "MST", "MDT", "PST", "PDT"];
+const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 
 /// The options that were read so far.
 #[derive(Default)]
@@ -107,25 +108,44 @@ pub(super) fn flag(name: &str, value: &str) -> Result<bool, Error> {
     }
 }
 
-/// Parses a time as in RFC 2822, or in seconds since 1970.
+/// Parses a time in words, as in RFC 3339, or in seconds since 1970.
 pub(super) fn time(name: &str, text: &str) -> Result<model::Timestamp, Error> {
     let seconds = || {
         let microseconds = text.parse::<f64>().ok().filter(|it| it.is_finite())? * 1e6;
         model::Timestamp::from_microsecond(microseconds.round() as i64).ok()
     };
-    // Go and PHP write the zone as UTC, which RFC 2822 does not have.
-    let dated = || {
-        let parser = jiff::fmt::rfc2822::DateTimeParser::new().relaxed_weekday(true);
-        let zone = text.split('(').next()?.split_whitespace().next_back()?;
-        let is_known =
-            zone.starts_with(['+', '-']) || ZONES.iter().any(|it| it.eq_ignore_ascii_case(zone));
-        parser.parse_timestamp(text.replace(" UTC", " +0000")).ok().filter(|_| is_known)
-    };
-    seconds().or_else(dated).or_else(|| text.parse().ok()).ok_or_else(|| {
+    seconds().or_else(|| in_words(text)).or_else(|| text.parse().ok()).ok_or_else(|| {
         let problem = format!(
             "{} is not a time with an offset; write Thu, 24 Dec 2026 18:00:00 +0000",
             quoted(text)
         );
         Error::invalid(name, problem)
     })
+}
+
+/// Parses a time as in RFC 2822, but with its words in any order, as JavaScript and `date` write them.
+fn in_words(text: &str) -> Option<model::Timestamp> {
+    let words = text.split('(').next()?.split([' ', '\t', ',']).filter(|word| !word.is_empty());
+    let [mut day, mut month, mut year, mut clock, mut zone] = [None; 5];
+    for word in words {
+        let offset = word.trim_start_matches("GMT").trim_start_matches("UTC");
+        let is_number = word.bytes().all(|byte| byte.is_ascii_digit());
+        let (place, value) = match word {
+            _ if offset.starts_with(['+', '-']) => (&mut zone, offset),
+            // RFC 2822 does not have this name.
+            _ if word.eq_ignore_ascii_case("UTC") => (&mut zone, "+0000"),
+            _ if ZONES.iter().any(|it| it.eq_ignore_ascii_case(word)) => (&mut zone, word),
+            _ if word.contains(':') => (&mut clock, word),
+            _ if is_number && word.len() <= 2 && day.is_none() => (&mut day, word),
+            _ if is_number => (&mut year, word),
+            _ if WEEKDAYS.iter().any(|it| begins_with(word.as_bytes(), it)) => continue,
+            _ => (&mut month, word.get(..3)?),
+        };
+        // A word that is left over, such as PM or CET, would change the time.
+        if place.replace(value).is_some() {
+            return None;
+        }
+    }
+    let ordered = [day?, month?, year?, clock?, &zone?.replace(':', "")].join(" ");
+    jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(ordered).ok()
 }
