@@ -226,10 +226,10 @@ fn copies(ledger: Vec<Entry>) -> Vec<Copy> {
         // may be cut there.
         if entry.outcome == Outcome::Accepted {
             let is_last = sessions.insert(entry.session);
-            // Postrider's Message-ID is <message id@sender's domain>.
+            // Postrider's Message-ID is <message id@sender's domain>, with ".N" after the id in a personalized copy.
             let id = entry.message_id.unwrap_or_default();
             copies.push(Copy {
-                message: id.split('@').next().unwrap_or_default().to_owned(),
+                message: id.split(['@', '.']).next().unwrap_or_default().to_owned(),
                 recipient: entry.recipient,
                 taken_at: entry.time,
                 is_last,

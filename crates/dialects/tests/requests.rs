@@ -339,6 +339,7 @@ fn a_batch_of_ghost_has_values_and_a_key() {
         assert_ne!(message.idempotency_key, batch(other).idempotency_key);
     }
     assert_eq!(batch("").idempotency_key, "");
+    assert!(message.shared_message_id);
     let without_values = sent(MAILGUN, &[], "to=a@x.example,b@x.example&recipient-variables=[]");
     assert_eq!(without_values[0].personalizations.len(), 2);
     assert_eq!(sent(MAILGUN, &[], "v:email-id=1&to=a@x.example")[0].idempotency_key, "");

@@ -90,6 +90,8 @@ pub(super) fn personalize(
         });
     }
     unescaped(request);
+    // Clients match events by the Message-ID in the answer.
+    request.shared_message_id = true;
     Ok(())
 }
 

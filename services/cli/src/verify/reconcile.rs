@@ -98,9 +98,9 @@ impl Reconciler {
         self.has_ledger = true;
         ledger::each_accepted(file, |entry| {
             let what = if known.contains(&entry.time) { "r" } else { "o" };
-            // Postrider's Message-ID is `<message id@sender's domain>`.
+            // Postrider's Message-ID is `<message id@sender's domain>`, with `.N` after the id in a personalized copy.
             let id = entry.message_id.unwrap_or_default();
-            let id = id.split('@').next().unwrap_or_default();
+            let id = id.split(['@', '.']).next().unwrap_or_default();
             self.write(&[id, &entry.recipient, what])
         })
     }

@@ -174,6 +174,7 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         obeyed_suppressions: None,
         tracking: args.track,
         personalizations: Vec::new(),
+        shared_message_id: false,
         default_values: BTreeMap::new(),
         unescaped_placeholders: args.unescaped.iter().map(|column| placeholder(column)).collect(),
     })

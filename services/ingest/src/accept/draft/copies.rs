@@ -17,7 +17,11 @@ impl Draft {
     pub(super) fn personalized(mut self, mut form: Form, config: &Config) -> Result<Self, Refusal> {
         let mut violations = Violations::default();
         self.warnings.extend(form.warning.take());
-        let mut personal = Personal::new(form, self.content, &mut violations);
+        let message_id = self.id.in_header(&self.author);
+        if form.message_id_varies() {
+            Arc::make_mut(&mut self.summary).header_message_id.clone_from(&message_id);
+        }
+        let mut personal = Personal::new(form, self.content, message_id, &mut violations);
         let recipients = &mut self.recipients;
         let labels = &self.labels;
         let add = |index, address: &Address| personal.add(index, address, labels, config);

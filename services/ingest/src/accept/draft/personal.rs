@@ -36,6 +36,8 @@ pub(crate) struct Personal {
     /// The bytes that each default value adds to a copy, by its placeholder. To find them, it must be encoded.
     default_sizes: HashMap<String, usize>,
     readers: HashMap<Address, Reader>,
+    /// The Message-ID of the whole message. Those of its copies derive from it.
+    message_id: String,
 }
 
 /// All that templates and copies are built from.
@@ -61,13 +63,20 @@ struct Reader {
     index: usize,
     /// The subject for its events, if subjects differ.
     subject: Option<String>,
+    /// The Message-ID for its events, if these differ.
+    message_id: Option<String>,
     /// The bytes that its header fields and values add to the template.
     added_bytes: usize,
 }
 
 impl Personal {
     /// Makes the template of `message`, which was built from the parts that `form` has left. It has no recipients yet.
-    pub(super) fn new(form: Form, message: Bytes, violations: &mut Violations) -> Self {
+    pub(super) fn new(
+        form: Form,
+        message: Bytes,
+        message_id: String,
+        violations: &mut Violations,
+    ) -> Self {
         let source = Arc::new(Source { form, message });
         let template = source.template(None);
         if source.form.has_blanks && template.variables.is_empty() {
@@ -80,7 +89,7 @@ impl Personal {
             Some((variable.placeholder.clone(), variable.size(value)))
         });
         let default_sizes = default_sizes.collect();
-        Self { source, template, default_sizes, readers: HashMap::new() }
+        Self { source, template, default_sizes, readers: HashMap::new(), message_id }
     }
 
     /// Adds the recipient with this `index` if its copy is valid. `labels` are those of the message. The error says what is
@@ -101,7 +110,7 @@ impl Personal {
             return if is_same { Ok(()) } else { Err(problem.to_owned()) };
         }
         let mut violations = Violations::default();
-        let copy = OwnCopy::build(form, given, labels, variables, &mut violations);
+        let copy = self.build(index, labels, &mut violations);
         let sizes = variables.iter().zip(&copy.values).map(|(variable, value)| {
             let is_default = !given.values.contains_key(&variable.placeholder);
             let known = self.default_sizes.get(&variable.placeholder).filter(|_| is_default);
@@ -120,7 +129,8 @@ impl Personal {
         }
         violations.finish(Some(())).map_err(|refusal| refusal.message().to_owned())?;
         let subject = copy.subject.as_deref().map(short_line);
-        self.readers.insert(address.clone(), Reader { index, subject, added_bytes });
+        let message_id = copy.message_id.as_deref().map(short_line);
+        self.readers.insert(address.clone(), Reader { index, subject, message_id, added_bytes });
         Ok(())
     }
 
@@ -150,6 +160,9 @@ impl Personal {
         if let Some(subject) = &reader.subject {
             summary.subject.clone_from(subject);
         }
+        if let Some(id) = &reader.message_id {
+            summary.header_message_id.clone_from(id);
+        }
     }
 
     pub(super) fn hide_subjects(&mut self) {
@@ -158,10 +171,17 @@ impl Personal {
 
     /// The parts of a recipient's copy that are its own. `labels` are those of the message.
     pub(super) fn copy(&self, address: &Address, labels: &Labels) -> Option<OwnCopy> {
+        Some(self.build(self.readers.get(address)?.index, labels, &mut Violations::default()))
+    }
+
+    fn build(&self, index: usize, labels: &Labels, violations: &mut Violations) -> OwnCopy {
         let form = &self.source.form;
-        let checked = &mut Violations::default();
-        let given = &form.personalizations[self.readers.get(address)?.index];
-        Some(OwnCopy::build(form, given, labels, &self.template.variables, checked))
+        let given = &form.personalizations[index];
+        let mut copy = OwnCopy::build(form, given, labels, &self.template.variables, violations);
+        if form.message_id_varies() {
+            copy.identify(self.message_id.replacen('@', &format!(".{index}@"), 1));
+        }
+        copy
     }
 }
 

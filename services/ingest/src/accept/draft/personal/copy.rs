@@ -25,6 +25,8 @@ pub(crate) struct OwnCopy {
     pub(crate) fields: String,
     /// The text of its Subject field, if `fields` has that.
     pub(crate) subject: Option<String>,
+    /// The value of its Message-ID field, if `fields` has that.
+    pub(crate) message_id: Option<String>,
     /// Those of the message, with its own tags.
     pub(crate) labels: Labels,
     /// One for each variable of the template.
@@ -57,7 +59,17 @@ impl OwnCopy {
         check_tags("tags", &tags, violations);
         add_header_tags(fields.as_bytes(), &mut tags);
         let labels = Labels { tags, campaign: labels.campaign.clone(), list: labels.list.clone() };
-        Self { fields, subject, labels, values }
+        Self { fields, subject, message_id: None, labels, values }
+    }
+
+    /// Notes the Message-ID among its fields. If there is none, adds `default`.
+    pub(super) fn identify(&mut self, default: String) {
+        let own = self.fields.lines().find_map(|line| line.strip_prefix("Message-ID: "));
+        self.message_id = own.map(str::to_owned);
+        if self.message_id.is_none() {
+            self.fields += &format!("Message-ID: {default}\r\n");
+            self.message_id = Some(default);
+        }
     }
 }
 

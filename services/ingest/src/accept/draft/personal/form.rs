@@ -18,6 +18,7 @@ const PLACEHOLDERS_LIMIT: usize = 1000;
 const PLACEHOLDER_BYTES_LIMIT: usize = 100;
 /// The most places with a placeholder in the text and the HTML together.
 const BLANKS_LIMIT: usize = 10_000;
+const MESSAGE_ID: &str = "message-id";
 
 /// The parts of a request from which each recipient's copy is built.
 #[derive(Debug)]
@@ -59,10 +60,11 @@ impl Form {
         let has_blanks = check_places(parts, &placeholders, violations)?;
         let warning = check_braces(parts, &placeholders, violations);
         let personalizations = std::mem::take(&mut request.personalizations);
-        let varying = varying_names(parts, &personalizations, &placeholders);
-        if varying.contains("message-id") {
-            let problem = "cannot give each copy a Message-ID of its own; remove that, or send separate messages";
-            violations.add("personalizations", problem);
+        let mut varying = varying_names(parts, &personalizations, &placeholders);
+        // A mailbox may show only one of two mails with the same id, and puts all replies to them into one thread.
+        let has_id = parts.headers.iter().any(|field| field.name.eq_ignore_ascii_case(MESSAGE_ID));
+        if personalizations.len() > 1 && !has_id && !request.shared_message_id {
+            varying.insert(MESSAGE_ID.to_owned());
         }
         let has_placeholder = |text: &String| placeholders.are_in(&decoded(text));
         let subjects_differ = has_placeholder(&parts.subject)
@@ -102,6 +104,11 @@ impl Form {
     /// Whether List-Unsubscribe differs between the copies.
     pub(super) fn unsubscribe_varies(&self) -> bool {
         self.varying.contains("list-unsubscribe")
+    }
+
+    /// Whether each copy has a Message-ID of its own.
+    pub(crate) fn message_id_varies(&self) -> bool {
+        self.varying.contains(MESSAGE_ID)
     }
 
     /// Removes the header fields that differ from `message`, except the subject.

@@ -135,6 +135,7 @@ fn header_fields_are_replaced_filled_in_or_left_out() {
     let field = |name: &str, value: &str| json!({ "name": name, "value": value });
     let draft = check(json!({
         "subject": "News",
+        "shared_message_id": true,
         "default_values": { "%none%": "" },
         "text": "Hi",
         "headers": [
@@ -158,6 +159,32 @@ fn header_fields_are_replaced_filled_in_or_left_out() {
     let shared = String::from_utf8(draft.content.to_vec()).unwrap();
     assert!(["Subject", "List-", "X-Plan"].iter().all(|name| !shared.contains(name)), "{shared}");
     assert!(shared.contains("X-Same: 1\r\n") && !job(&draft, ANN).has_own_copy());
+}
+
+#[test]
+fn each_copy_has_its_own_message_id_unless_the_caller_chooses() {
+    let header = |id: &str| json!([{ "name": "message-id", "value": id }]);
+    let copies = |bob: Value| json!([{ "to": ANN, "values": { "%n%": "a" } }, { "to": BOB, "values": { "%n%": "b" }, "headers": bob }]);
+    for (field, value, expected) in [
+        ("text", json!("Hi"), ["ID.0", "ID.1"]),
+        ("shared_message_id", json!(true), ["ID", "ID"]),
+        ("headers", header("<own@shop.example>"), ["own", "own"]),
+        ("headers", header("<%n%@shop.example>"), ["a", "b"]),
+        ("personalizations", copies(header("bob@shop.example")), ["ID.0", "bob"]),
+    ] {
+        let mut message = json!({ "personalizations": copies(json!([])) });
+        message[field] = value;
+        let draft = check(message).unwrap();
+        for (to, expected) in [ANN, BOB].into_iter().zip(expected) {
+            let expected =
+                format!("<{}@shop.example>", expected.replace("ID", &draft.id.to_string()));
+            let copy = String::from_utf8(copy(&draft, to)).unwrap();
+            let ids = copy.lines().filter_map(|line| line.strip_prefix("Message-ID: "));
+            assert_eq!(Vec::from_iter(ids), [&*expected]);
+            assert_eq!(job(&draft, to).summary.header_message_id, expected);
+        }
+        assert!(draft.summary.header_message_id.ends_with("@shop.example>"));
+    }
 }
 
 #[test]
@@ -226,11 +253,6 @@ fn a_mistake_in_the_message_refuses_the_call() {
         ("from", json!("{{name}} <news@shop.example>"), "parts.from: has the placeholder"),
         ("text", json!("{{name}}".repeat(10_001)), "more than 10000 places"),
         ("headers", file, "cannot be filled in"),
-        (
-            "headers",
-            json!([{ "name": "Message-ID", "value": "<{{name}}@shop.example>" }]),
-            "Message-ID of its own",
-        ),
         ("personalizations", values(""), "is not a placeholder"),
         ("personalizations", values("name"), "write the whole text to replace: \"{{name}}\""),
         (
