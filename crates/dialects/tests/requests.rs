@@ -365,6 +365,15 @@ fn personalizations_share_a_message_where_they_can() {
 }
 
 #[test]
+fn a_personalization_can_have_the_header_fields_of_a_message() {
+    let copy = |field: &str| json!({ "to": [{ "email": "a@x.example" }], "headers": { field: "b@x.example" } });
+    let messages =
+        sent(SENDGRID, &[], json!({ "personalizations": [copy("Date"), copy("Reply-To")] }));
+    assert!(messages[0].personalizations[0].headers.is_empty());
+    assert_eq!(parts(&messages[1]).reply_to, ["b@x.example"]);
+}
+
+#[test]
 fn what_a_reader_can_type_is_cleaned() {
     let long = "x".repeat(1000);
     for (typed, line) in [

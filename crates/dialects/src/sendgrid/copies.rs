@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
 use api::v1::submit_request::Content;
-use api::v1::{HeaderField, MessageParts, Personalization, SubmitBatchRequest, SubmitRequest};
+use api::v1::{MessageParts, Personalization, SubmitBatchRequest, SubmitRequest};
 use http::StatusCode;
 use memchr::memmem;
 use prost::Message as _;
@@ -46,9 +46,12 @@ pub(super) fn messages(mut mail: Mail, room: usize) -> Result<SubmitBatchRequest
     let mut shared = HashMap::new();
     let mut copies = HashMap::new();
     for envelope in envelopes {
-        let ([to], [], [], false) =
-            (&envelope.to[..], &envelope.cc[..], &envelope.bcc[..], is_alone)
-        else {
+        let ([to], [], [], false) = (
+            &envelope.to[..],
+            &envelope.cc[..],
+            &envelope.bcc[..],
+            is_alone || has_reply_to(&envelope),
+        ) else {
             messages.push(own_message(&mail, envelope, &mut room)?);
             continue;
         };
@@ -66,6 +69,11 @@ pub(super) fn messages(mut mail: Mail, room: usize) -> Result<SubmitBatchRequest
     messages.iter_mut().for_each(unescaped);
     messages.iter_mut().enumerate().skip(1).for_each(number_key);
     Ok(SubmitBatchRequest { messages })
+}
+
+/// Our personalizations cannot have this field.
+fn has_reply_to(envelope: &Envelope) -> bool {
+    envelope.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("reply-to"))
 }
 
 /// A copy of what all personalizations share, with the sender and time of `envelope`.
@@ -96,12 +104,15 @@ fn number_key((index, message): (usize, &mut SubmitRequest)) {
 }
 
 fn personalization(envelope: Envelope) -> Personalization {
-    let headers = envelope.headers.into_iter().map(|(name, value)| HeaderField { name, value });
+    let mut parts = MessageParts::default();
+    for (name, value) in envelope.headers {
+        add_field(&mut parts, name, value);
+    }
     Personalization {
         to: envelope.to.concat(),
         values: envelope.substitutions,
         tags: envelope.custom_args.into_iter().filter(|(_, value)| !value.is_empty()).collect(),
-        headers: headers.collect(),
+        headers: parts.headers,
         subject: envelope.subject,
     }
 }
