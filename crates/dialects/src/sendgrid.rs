@@ -7,8 +7,7 @@ mod message;
 mod settings;
 pub mod signature;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -22,6 +21,8 @@ use crate::error::FieldNames;
 use crate::mail::outcome;
 use crate::{Batch, Call, Error, Weight, json, lookup};
 
+/// The tag with the X-Message-Id of a call that has become several messages.
+const CALL_TAG: &str = "sendgrid:x-message-id";
 const SUPPORTED: &str = "POST /v3/mail/send, and GET for /v3/scopes, /v3/whitelabel/domains, and one address in \
                          /v3/suppression/bounces, /v3/suppression/spam_reports and /v3/asm/suppressions/global";
 const FIELDS: FieldNames = &[
@@ -57,22 +58,24 @@ pub(crate) fn translate(
 }
 
 fn send(max_bytes: usize) -> Call {
-    let is_sandbox = Arc::new(AtomicBool::new(false));
-    let was_sandbox = Arc::clone(&is_sandbox);
+    let read = Arc::new(OnceLock::new());
+    let known = Arc::clone(&read);
     let weigh =
         move |body: &Bytes| Weight { bytes: copies::room(body, max_bytes), ..json::weigh(body) };
     let request = move |body: &Bytes| {
         let mail = message::read(json::parse(body)?)?;
-        is_sandbox.store(mail.options.dry_run, Ordering::Relaxed);
-        copies::messages(mail, copies::room(body, max_bytes))
+        let status = if mail.options.dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
+        let mut batch = copies::messages(mail, copies::room(body, max_bytes))?;
+        let id = copies::tag_call(&mut batch.messages, body);
+        known.get_or_init(|| (status, id));
+        Ok(batch)
     };
     let call = Call::submit(weigh, request, move |batch| {
         outcome::answer(batch, |sent| {
             let mut response = Response::new(String::new());
-            if !was_sandbox.load(Ordering::Relaxed) {
-                *response.status_mut() = StatusCode::ACCEPTED;
-            }
-            add_header(&mut response, "x-message-id", &sent.message_id);
+            let (status, id) = read.get().cloned().unwrap_or_default();
+            *response.status_mut() = status;
+            add_header(&mut response, "x-message-id", id.as_ref().unwrap_or(&sent.message_id));
             response
         })
     });

@@ -374,6 +374,34 @@ fn a_personalization_can_have_the_header_fields_of_a_message() {
 }
 
 #[test]
+fn all_events_of_a_call_to_sendgrid_have_the_id_of_its_answer() {
+    let to = json!([{ "email": "a@x.example" }]);
+    let copies = vec![json!({ "to": to, "bcc": to }); 2];
+    let mut mail = json!({ "personalizations": copies });
+    let call = call(&head(SENDGRID, &[]), "").unwrap();
+    let mut wire = Vec::new();
+    call.request(&mail.to_string().into(), &mut wire).unwrap();
+    let outcome = Some(Outcome::Accepted(SubmitResponse::default()));
+    let batch = SubmitBatchResponse { results: vec![SubmitResult { outcome }; 2] };
+    let Ok(Answer::Done(answer)) = call.answer(batch.encode_to_vec().into()) else { panic!() };
+    let id = answer.headers()["x-message-id"].to_str().unwrap();
+    for message in SubmitBatchRequest::decode(&wire[..]).unwrap().messages {
+        let event = Event {
+            kind: EventKind::Delivered.into(),
+            message_id: "m".into(),
+            recipient: "a@x.example".into(),
+            tags: message.tags,
+            ..Event::default()
+        };
+        let item = dialects::sendgrid::event::translate(&event).unwrap();
+        assert_eq!(item["sg_message_id"], format!("{id}."));
+    }
+    assert_ne!(sent(SENDGRID, &[], &mail), sent(SENDGRID, &[], &mail));
+    mail["headers"] = json!({ "X-Postrider-Idempotency-Key": "k" });
+    assert_eq!(sent(SENDGRID, &[], &mail), sent(SENDGRID, &[], &mail));
+}
+
+#[test]
 fn what_a_reader_can_type_is_cleaned() {
     let long = "x".repeat(1000);
     for (typed, line) in [

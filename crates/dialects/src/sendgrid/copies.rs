@@ -10,12 +10,14 @@ use api::v1::submit_request::Content;
 use api::v1::{MessageParts, Personalization, SubmitBatchRequest, SubmitRequest};
 use http::StatusCode;
 use memchr::memmem;
+use model::MessageId;
 use prost::Message as _;
 
+use super::CALL_TAG;
 use super::message::{Envelope, Mail};
 use crate::Error;
 use crate::call::internal;
-use crate::mail::{add_field, add_metadata, bare_address, unescaped};
+use crate::mail::{add_field, add_metadata, bare_address, has_field, unescaped};
 
 const IDEMPOTENCY_KEY: &str = "X-Postrider-Idempotency-Key";
 /// The bytes by which substitutions may lengthen a request.
@@ -91,6 +93,18 @@ fn start(
         parts.from.clone_from(&envelope.from);
     }
     Ok((SubmitRequest { send_at: envelope.send_at.or(options.send_at), ..options.clone() }, parts))
+}
+
+/// Tags the messages of a request with one id, and returns it. `None`: there is only one message, whose own id serves.
+pub(super) fn tag_call(messages: &mut [SubmitRequest], body: &[u8]) -> Option<String> {
+    let [first, _, ..] = &*messages else { return None };
+    // A call that is repeated with an idempotency key must have the same tags.
+    let has_key = matches!(&first.content, Some(Content::Parts(it)) if has_field(&it.headers, IDEMPOTENCY_KEY));
+    let id = if has_key { MessageId::derived(&[body]) } else { MessageId::fresh() };
+    for message in messages {
+        message.tags.insert(CALL_TAG.to_owned(), id.to_string());
+    }
+    Some(id.to_string())
 }
 
 /// Gives a later message of a request an idempotency key of its own, if the request has one in a header field.

@@ -3,6 +3,7 @@
 use api::v1::{Event, SuppressionReason};
 use serde_json::{Value, json};
 
+use super::CALL_TAG;
 use crate::event::{Outcome, Source};
 
 /// One item of a request's array. `None`: SendGrid has no such event.
@@ -13,14 +14,16 @@ pub fn translate(event: &Event) -> Option<Value> {
     item["timestamp"] = json!(source.time().as_second());
     item["smtp-id"] = json!(source.message().header_message_id);
     item["sg_event_id"] = json!(event.id);
+    let mut values = source.values();
+    let call = values.remove(CALL_TAG).unwrap_or(&event.message_id);
     // Readers take the part before the dot for the X-Message-Id of the answer.
-    item["sg_message_id"] = json!(format!("{}.{}", event.message_id, event.job_id));
+    item["sg_message_id"] = json!(format!("{call}.{}", event.job_id));
     let fields = item.as_object_mut()?;
     let labels = source.labels();
     if !labels.is_empty() {
         fields.insert("category".to_owned(), json!(labels));
     }
-    for (name, value) in source.values() {
+    for (name, value) in values {
         fields.entry(name).or_insert_with(|| json!(value));
     }
     Some(item)
