@@ -138,7 +138,11 @@ fn every_dialect_gives_the_same_request() {
     let both = ObeyedSuppressions { complaints: true, unsubscribes: true };
     let mut with_field = receipt(complaints);
     with_field.tags.insert("h:X-A".into(), "b".into());
-    assert_eq!(sent(RESEND, &[], resend), [with_field.clone()]);
+    assert_eq!(
+        sent(RESEND, &[], resend),
+        [SubmitRequest { derive_text: true, ..with_field.clone() }]
+    );
+    assert!(!sent(RESEND, &[], json!({ "html": "Hi", "text": "" }))[0].derive_text);
     assert_eq!(sent(SENDGRID, &[], sendgrid), [receipt(both)]);
     assert_eq!(sent(SES_V2, &[], ses), [with_field]);
     assert_eq!(sent(&format!("{MAILGUN}?v:order=17"), &MULTIPART, mailgun), [receipt(both)]);

@@ -2,6 +2,7 @@
 
 pub(crate) mod bulk;
 pub(crate) mod compose;
+pub(crate) mod derived_text;
 pub(crate) mod envelope;
 pub(crate) mod options;
 pub(crate) mod placeholders;

@@ -12,6 +12,9 @@ use crate::mail::{COMPLAINTS, add_field, add_metadata, recipients};
 pub(super) fn message(field: Field) -> Result<SubmitRequest, Error> {
     let mut email = field.object()?;
     email.refuse("template", Error::template)?;
+    let text = email.take("text");
+    // As at Resend, an empty text turns this off.
+    let derive_text = text.value.is_null();
     let mut parts = MessageParts {
         from: email.text("from")?,
         to: recipients(email.take("to"))?,
@@ -19,7 +22,7 @@ pub(super) fn message(field: Field) -> Result<SubmitRequest, Error> {
         bcc: recipients(email.take("bcc"))?,
         reply_to: email.take("reply_to").list(Field::text)?,
         subject: email.text("subject")?,
-        text: email.text("text")?,
+        text: text.text()?,
         html: email.text("html")?,
         attachments: email.take("attachments").list(attachment)?,
         headers: Vec::new(),
@@ -30,6 +33,7 @@ pub(super) fn message(field: Field) -> Result<SubmitRequest, Error> {
     let mut request = SubmitRequest {
         content: Some(Content::Parts(parts)),
         send_at: time(email.take("scheduled_at"))?,
+        derive_text,
         obeyed_suppressions: Some(COMPLAINTS),
         ..SubmitRequest::default()
     };

@@ -26,6 +26,7 @@ use crate::config::Config;
 use crate::content::CheckedContent;
 use crate::content::bulk::BulkMarks;
 use crate::content::compose::compose;
+use crate::content::derived_text::derive_text;
 use crate::content::raw::{Dated, canonicalise};
 use crate::content::summary::summary;
 use crate::content::tags::{add_header_tags, check_tags};
@@ -110,6 +111,7 @@ impl Draft {
         let idempotency = Idempotency::of(&request, key_day, &mut violations);
         let id = idempotency.as_ref().map_or_else(MessageId::fresh, |key| key.message_id(tenant));
         let path = recipient_path(&request);
+        derive_text(&mut request);
         let form = Form::take(&mut request, &mut violations);
         let mut class = class(request.class, &mut violations);
         let parts = match &request.content {

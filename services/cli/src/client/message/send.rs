@@ -172,6 +172,7 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         require_tls: args.require_tls,
         dry_run: args.dry_run,
         obeyed_suppressions: None,
+        derive_text: false,
         tracking: args.track,
         personalizations: Vec::new(),
         shared_message_id: false,

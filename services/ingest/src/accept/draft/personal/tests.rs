@@ -188,6 +188,21 @@ fn each_copy_has_its_own_message_id_unless_the_caller_chooses() {
 }
 
 #[test]
+fn a_derived_text_has_the_links_and_values_of_the_html() {
+    let html =
+        "<style>p {}</style><p>Hi %name% &amp; all</p><a href='https://a.example/'>Log in</a>";
+    let ann = json!([{ "to": ANN, "values": { "%name%": "<Ann>" } }]);
+    let mut message = json!({ "html": html, "personalizations": ann });
+    let sent = |message: &Value| copy(&check(message.clone()).unwrap(), ANN);
+    assert!(!String::from_utf8(sent(&message)).unwrap().contains("text/plain"));
+    message["derive_text"] = true.into();
+    let expected = "Hi <Ann> & all\r\n\r\nLog in (https://a.example/)";
+    assert_eq!(parse(&sent(&message)).body_text(0).unwrap(), expected);
+    message["text"] = "Own".into();
+    assert_eq!(parse(&sent(&message)).body_text(0).unwrap(), "Own");
+}
+
+#[test]
 fn what_a_reader_can_type_is_cleaned() {
     let long = "x".repeat(1000);
     for (name, subject, text) in [
