@@ -32,7 +32,7 @@ pub fn fuzz_forms(input: &[u8]) {
 /// Translates `input` as the body of each call that sends mail, and as the query of each list.
 pub fn fuzz_requests(input: &[u8]) {
     // Short inputs would hardly ever get past the first checks by themselves.
-    let routes: [(&str, &str, &str, &str); 9] = [
+    let routes: [(&str, &str, &str, &str); 10] = [
         ("/emails", "", "{", "}"),
         ("/emails/batch", "", "[", "]"),
         (
@@ -42,6 +42,12 @@ pub fn fuzz_requests(input: &[u8]) {
             "}]}",
         ),
         ("/v2/email/outbound-emails", "", r#"{"Content":{"Simple":{"#, "}}}"),
+        (
+            "/v2/email/outbound-bulk-emails",
+            "",
+            r#"{"DefaultContent":{"Template":{"TemplateContent":{"Text":"{{"#,
+            r#"}}"}}}}"#,
+        ),
         ("/", "", "Action=SendEmail&", ""),
         ("/", "", "Action=SendRawEmail&", ""),
         ("/v3/d/messages", "", "to=a@b.example&", ""),

@@ -47,6 +47,11 @@ pub(crate) fn parse(body: &[u8]) -> Result<Field, Error> {
     }
 }
 
+/// Parses a short text in which lists of numbers are no files.
+pub(crate) fn plain(text: &[u8]) -> Option<Value> {
+    serde_json::from_slice(text).or_else(|_| serde_json::from_slice(&well_formed(text))).ok()
+}
+
 /// The text of a string, and the JSON of any other value. Empty for `null`.
 pub(crate) fn text_of(value: Value) -> String {
     match value {

@@ -4,6 +4,7 @@ pub mod event;
 mod identities;
 mod signature;
 mod suppressions;
+mod template;
 pub(crate) mod v1;
 pub(crate) mod v2;
 
@@ -15,6 +16,7 @@ use http::{Response, StatusCode};
 use model::MessageId;
 
 pub use self::signature::Signature;
+use self::template::Template;
 use crate::call::add_header;
 use crate::mail::own_fields::keep_own_fields;
 use crate::mail::{
@@ -33,6 +35,8 @@ struct Mail {
     /// With `raw`, it has only addresses.
     parts: MessageParts,
     raw: Option<Bytes>,
+    /// If it is set, it has the recipients.
+    template: Option<Template>,
     tags: Vec<(String, String)>,
     configuration_set: String,
 }
@@ -60,7 +64,7 @@ enum Fault {
 
 impl Mail {
     fn into_request(self, idempotency_key: String) -> Result<SubmitRequest, Error> {
-        let Self { mut parts, raw, tags, configuration_set } = self;
+        let Self { mut parts, raw, template, tags, configuration_set } = self;
         let mut request = SubmitRequest {
             idempotency_key,
             obeyed_suppressions: Some(COMPLAINTS),
@@ -84,7 +88,11 @@ impl Mail {
         {
             add_metadata(&mut request.tags, name, value);
         }
-        Ok(keep_own_fields(SubmitRequest { content: Some(content), ..request }))
+        let request = keep_own_fields(SubmitRequest { content: Some(content), ..request });
+        match template {
+            Some(template) => template.personalize(request),
+            None => Ok(request),
+        }
     }
 }
 

@@ -200,7 +200,11 @@ fn a_field_that_would_change_the_mail_is_refused_by_name() {
         ),
         (SENDGRID, r#"{"template_id": "d-1"}"#, "template_id"),
         (SENDGRID, r#"{"mail_settings": {"footer": {"enable": true}}}"#, "mail_settings.footer"),
-        (SES_V2, r#"{"Content": {"Template": {"TemplateName": "a"}}}"#, "Content.Template"),
+        (
+            SES_V2,
+            r#"{"Content": {"Template": {"TemplateName": "a"}}}"#,
+            "Content.Template.TemplateName",
+        ),
         (SES_V2, r#"{"Content": {"Raw": {"Data": "YQ"}}, "TenantName": "a"}"#, "TenantName"),
         (SES_V1, "Action=SendEmail&Template=a", "Template"),
     ] {
@@ -284,6 +288,47 @@ fn own_fields_of_a_raw_message_become_tags_if_they_fit() {
         format!("X-Long: {long}\r\nX-EMAIL-ID:\r\n 42\r\nX-Postrider-Class: bulk\r\nA: b\r\n");
     let tags = sent(SES_V2, &[], ses_raw(&header)).remove(0).tags;
     assert_eq!(tags, [("h:X-EMAIL-ID".into(), "42".into())].into());
+}
+
+#[test]
+fn an_inline_template_of_ses_becomes_values() {
+    const BULK: &str = "POST /v2/email/outbound-bulk-emails";
+    let template = |html: &str| {
+        let content = json!({ "Subject": "{{ name }}", "Html": html });
+        json!({ "Template": { "TemplateContent": content, "TemplateData": r#"{"name": "you"}"# } })
+    };
+    let to = json!({ "ToAddresses": ["a@x.example"] });
+    let single = sent(SES_V2, &[], json!({ "Content": template(""), "Destination": to })).remove(0);
+    assert_eq!(
+        (&*single.default_values["{{ name }}"], &*single.personalizations[0].to),
+        ("you", "a@x.example")
+    );
+    let data =
+        json!({ "ReplacementTemplate": { "ReplacementTemplateData": r#"{"order": {"id": 7}}"# } });
+    let entries = json!([{ "Destination": to, "ReplacementEmailContent": data }]);
+    let bulk =
+        |html: &str| json!({ "DefaultContent": template(html), "BulkEmailEntries": entries });
+    let message = sent(BULK, &[], bulk("{{order.id}}")).remove(0);
+    assert_eq!(message.personalizations[0].values, [("{{order.id}}".into(), "7".into())].into());
+    assert_eq!(message.unescaped_placeholders, ["{{ name }}", "{{order.id}}"]);
+    assert!(refused(BULK, &[], bulk("{{#if name}}")).body().contains("{{#if name}}"));
+    assert!(refused(BULK, &[], bulk("{{other}}")).body().contains("has no value"));
+    let with_cc =
+        json!({ "Content": template(""), "Destination": { "CcAddresses": ["a@x.example"] } });
+    assert!(refused(SES_V2, &[], with_cc).body().contains("Destination: must have one"));
+
+    let recipients = ["SUPPRESSED", "INVALID_FIELD"].map(|reason| SubmittedRecipient {
+        error: Some(SubmitError { reason: reason.into(), ..SubmitError::default() }),
+        ..SubmittedRecipient::default()
+    });
+    let accepted = SubmitResponse { recipients: recipients.into(), ..SubmitResponse::default() };
+    let results = vec![SubmitResult { outcome: Some(Outcome::Accepted(accepted)) }];
+    let answer = call(&head(BULK, &[]), "")
+        .unwrap()
+        .answer(SubmitBatchResponse { results }.encode_to_vec().into());
+    let Ok(Answer::Done(answer)) = answer else { panic!() };
+    let results = &serde_json::from_str::<Value>(answer.body()).unwrap()["BulkEmailEntryResults"];
+    assert_eq!([&results[0]["Status"], &results[1]["Status"]], ["SUCCESS", "INVALID_PARAMETER"]);
 }
 
 #[test]

@@ -14,15 +14,22 @@ use crate::{Answer, Error};
 /// The header for each warning of our API. The vendors' answers have no field for them.
 const WARNING: &str = "postrider-warning";
 const MAX_WARNINGS: usize = 3;
+/// The reason of our API for a suppressed recipient.
+pub(crate) const SUPPRESSED: &str = "SUPPRESSED";
+
+/// The answer for one message, unless it is refused as a whole.
+pub(crate) fn answered(result: SubmitResult) -> Result<SubmitResponse, Error> {
+    match result.outcome.ok_or_else(|| internal("a message has no result"))? {
+        Outcome::Accepted(accepted) => Ok(accepted),
+        Outcome::Refused(error) => Err(error.into()),
+    }
+}
 
 /// The answer for one message, if all its valid recipients are accepted.
 pub(crate) fn accepted(result: SubmitResult) -> Result<SubmitResponse, Error> {
-    let mut accepted = match result.outcome.ok_or_else(|| internal("a message has no result"))? {
-        Outcome::Accepted(accepted) => accepted,
-        Outcome::Refused(error) => return Err(error.into()),
-    };
+    let mut accepted = answered(result)?;
     let errors = accepted.recipients.iter().filter_map(|one| Some((one, one.error.clone()?)));
-    let errors = errors.filter(|(_, error)| error.reason != "SUPPRESSED");
+    let errors = errors.filter(|(_, error)| error.reason != SUPPRESSED);
     let errors = errors.map(|(one, error)| (&one.recipient, Error::from(error)));
     let (invalid, errors): (Vec<_>, Vec<_>) =
         errors.partition(|(_, error)| error.reason == INVALID_FIELD);
