@@ -13,7 +13,7 @@ use data_encoding::{BASE64_NOPAD, HEXLOWER};
 use model::{Address, mailboxes};
 
 use crate::Error;
-use crate::error::quoted;
+use crate::error::{INVALID_RECIPIENT, quoted};
 use crate::json::Field;
 
 /// Frameworks such as Rails pass these on from a MIME message that they have built or received. We write our own.
@@ -46,7 +46,7 @@ pub(crate) fn bare_address(text: &str) -> Option<String> {
     found.pop().filter(|_| found.is_empty()).map(|mailbox| mailbox.address)
 }
 
-/// Checks a recipient of a single mail, which the vendors refuse as a whole. In a batch of copies, only the reader with a
+/// Checks a recipient of a single mail, which the vendors refuse as a whole. In a batch, only the reader with a
 /// malformed address is left out.
 pub(crate) fn recipient(field: &str, text: String) -> Result<String, Error> {
     let problem = match bare_address(&text)
@@ -57,7 +57,8 @@ pub(crate) fn recipient(field: &str, text: String) -> Result<String, Error> {
         Some(Err(problem)) => problem.to_string(),
         None => "is not an address; write ann@example.com or Ann <ann@example.com>".to_owned(),
     };
-    Err(Error::invalid(field, format!("{} {problem}", quoted(&text))))
+    let invalid = Error::invalid(field, format!("{} {problem}", quoted(&text)));
+    Err(Error { reason: INVALID_RECIPIENT.to_owned(), ..invalid })
 }
 
 /// Checks each [`recipient`] of a list.

@@ -17,13 +17,14 @@ use serde_json::{Value, json};
 use self::message::message;
 use crate::call::json_response;
 use crate::dialect::{header_text, route};
-use crate::error::FieldNames;
+use crate::error::{FieldNames, INVALID_RECIPIENT};
 use crate::event::iso;
 use crate::mail::{idempotency_key, outcome, single};
 use crate::{Answer, Batch, Call, Error, json, lookup};
 
 const SUPPORTED: &str =
     "POST /emails, POST /emails/batch, GET /emails/{id}, POST /emails/{id}/cancel and GET /domains";
+const NO_ID: &str = "00000000-0000-0000-0000-000000000000";
 const FIELDS: FieldNames =
     &[("recipients", "to"), ("send_at", "scheduled_at"), ("idempotency_key", "Idempotency-Key")];
 
@@ -83,11 +84,39 @@ fn send(key: String) -> Call {
     })
 }
 
+/// Sends all messages or none, but leaves out those with a malformed address, which a reader may have typed. Clients
+/// match ids by their position, so these get an id that names nothing.
 fn send_all(key: Option<String>) -> Call {
-    let request = move |body: &Bytes| Ok(batch(json::parse(body)?.list(message)?, key.as_deref()));
-    Call::submit(json::weigh, request, |batch| {
-        let sent = outcome::all_accepted(batch)?;
-        let data = Value::from_iter(sent.iter().map(|one| json!({ "id": one.message_id })));
+    let malformed = Arc::new(OnceLock::new());
+    let known = Arc::clone(&malformed);
+    let request = move |body: &Bytes| {
+        let mut messages = Vec::new();
+        let mut errors = Vec::new();
+        for (index, read) in
+            json::parse(body)?.list(|item| Ok(message(item)))?.into_iter().enumerate()
+        {
+            match read {
+                Err(error) if error.reason == INVALID_RECIPIENT => errors.push((index, error)),
+                read => messages.push(read?),
+            }
+        }
+        match known.get_or_init(|| errors).first() {
+            Some((_, error)) if messages.is_empty() => Err(error.clone()),
+            Some(_) | None => Ok(batch(messages, key.as_deref())),
+        }
+    };
+    Call::submit(json::weigh, request, move |batch| {
+        let mut sent = outcome::all_accepted(batch)?;
+        let mut data = Vec::from_iter(sent.iter().map(|one| json!({ "id": one.message_id })));
+        let malformed = malformed.get().map_or(&[][..], Vec::as_slice);
+        for (index, _) in malformed {
+            data.insert(*index, json!({ "id": NO_ID }));
+        }
+        if let Some((_, first)) = malformed.first() {
+            sent[0]
+                .warnings
+                .insert(0, outcome::left_out(malformed.len(), "messages", &first.message));
+        }
         Ok(outcome::with_warnings(json_response(StatusCode::OK, &json!({ "data": data })), &sent))
     })
 }

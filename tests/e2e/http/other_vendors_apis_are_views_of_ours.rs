@@ -115,7 +115,13 @@ async fn one_reader_stops_no_batch(acme: &Vendor) -> anyhow::Result<()> {
     let sendgrid =
         json!({ "from": { "email": "orders@acme.example" }, "personalizations": copies });
     let sendgrid = gzipped(acme, sendgrid.to_string().as_bytes())?;
-    for request in [acme.mailgun(&acme.key, mailgun), sendgrid] {
+    let resend = json!(["bob", TO].map(|to| json!({ "from": FROM, "to": to, "text": "Hi" })));
+    let resend = acme.http.request("POST /emails/batch")?.body(resend.to_string());
+    let ids = HttpAnswer::to(resend.try_clone().context("no copy")?).await?.json;
+    let is_nil =
+        |index: usize| text(&ids["data"][index]["id"]).map(|id| id.starts_with("00000000-"));
+    assert_eq!([is_nil(0)?, is_nil(1)?], [true, false]);
+    for request in [acme.mailgun(&acme.key, mailgun), sendgrid, resend] {
         let sent = request.send().await?.error_for_status()?;
         let warning = sent.headers()["postrider-warning"].to_str()?;
         assert!(warning.contains("left out: 1;") && warning.contains("bob"), "{warning}");

@@ -112,7 +112,8 @@ pub(crate) fn with_warnings(mut response: Response<String>, sent: &[SubmitRespon
     Answer::Done(response)
 }
 
-fn left_out(count: usize, what: &str, first: &str) -> String {
+/// The warning about invalid recipients or messages.
+pub(crate) fn left_out(count: usize, what: &str, first: &str) -> String {
     format!("invalid {what} were left out: {count}; the first is {first:.300}")
 }
 
