@@ -1523,6 +1523,14 @@ type MessageTracking struct {
 	Opens *bool `json:"opens,omitzero"`
 }
 
+// The suppressions of bulk mail that also stop a transactional message.
+type ObeyedSuppressions struct {
+	// Those of recipients who reported a message as spam.
+	Complaints bool `json:"complaints,omitzero"`
+	// Those of recipients who unsubscribed from all bulk mail, or who were added by hand.
+	Unsubscribes bool `json:"unsubscribes,omitzero"`
+}
+
 // Whether a recipient has opted out of tracking.
 type OptOut struct {
 	Address  string `json:"address,omitzero"`
@@ -2250,6 +2258,8 @@ type SubmitRequest struct {
 	Class Class `json:"class,omitzero"`
 	// The values for recipients in `personalizations` who have none of their own for a placeholder.
 	DefaultValues map[string]string `json:"default_values,omitzero"`
+	// If the message is in `parts` and has only `html`, derive its `text` from that.
+	DeriveText bool `json:"derive_text,omitzero"`
 	// Check the message and answer as usual, but send nothing.
 	DryRun bool `json:"dry_run,omitzero"`
 	// The From field: exactly one address.
@@ -2264,6 +2274,8 @@ type SubmitRequest struct {
 	LifetimeSeconds int `json:"lifetime_seconds,omitzero"`
 	// The mailing list of the message.
 	List string `json:"list,omitzero"`
+	// Stop this message for recipients who complained or unsubscribed, even if it is transactional.
+	ObeyedSuppressions *ObeyedSuppressions `json:"obeyed_suppressions,omitzero"`
 	// 1 to 1,000 recipients, each with their own values, tags and header fields (docs/personalization.md).
 	Personalizations []Personalization `json:"personalizations,omitzero"`
 	// The IP pool to send from.
@@ -2280,6 +2292,8 @@ type SubmitRequest struct {
 	SendAt time.Time `json:"send_at,omitzero"`
 	// The envelope sender (RFC 5321 MAIL FROM), which gets bounces.
 	Sender string `json:"sender,omitzero"`
+	// Give all copies the same Message-ID.
+	SharedMessageID bool `json:"shared_message_id,omitzero"`
 	// The Subject field.
 	Subject string `json:"subject,omitzero"`
 	// Names and values that every event of the message will have.

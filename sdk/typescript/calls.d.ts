@@ -1329,6 +1329,14 @@ export interface MessageTracking {
   opens?: boolean | null;
 }
 
+/** The suppressions of bulk mail that also stop a transactional message. */
+export interface ObeyedSuppressions {
+  /** Those of recipients who reported a message as spam. */
+  complaints?: boolean;
+  /** Those of recipients who unsubscribed from all bulk mail, or who were added by hand. */
+  unsubscribes?: boolean;
+}
+
 /** Whether a recipient has opted out of tracking. */
 export interface OptOut {
   address: string;
@@ -2015,6 +2023,8 @@ export interface SubmitRequest {
   class?: Class | null;
   /** The values for recipients in `personalizations` who have none of their own for a placeholder. */
   default_values?: Record<string, string>;
+  /** If the message is in `parts` and has only `html`, derive its `text` from that. */
+  derive_text?: boolean;
   /** Check the message and answer as usual, but send nothing. */
   dry_run?: boolean;
   /** The From field: exactly one address. */
@@ -2029,6 +2039,8 @@ export interface SubmitRequest {
   lifetime_seconds?: number;
   /** The mailing list of the message. */
   list?: string;
+  /** Stop this message for recipients who complained or unsubscribed, even if it is transactional. */
+  obeyed_suppressions?: ObeyedSuppressions | null;
   /** 1 to 1,000 recipients, each with their own values, tags and header fields (docs/personalization.md). */
   personalizations?: Array<Personalization>;
   /** The IP pool to send from. */
@@ -2045,6 +2057,8 @@ export interface SubmitRequest {
   send_at?: string | Date | null;
   /** The envelope sender (RFC 5321 MAIL FROM), which gets bounces. */
   sender?: string;
+  /** Give all copies the same Message-ID. */
+  shared_message_id?: boolean;
   /** The Subject field. */
   subject?: string;
   /** Names and values that every event of the message will have. */

@@ -967,6 +967,12 @@ MessageTracking = TypedDict("MessageTracking", {
     "opens": "bool | None",
 }, total=False)
 
+# The suppressions of bulk mail that also stop a transactional message.
+ObeyedSuppressions = TypedDict("ObeyedSuppressions", {
+    "complaints": "bool",
+    "unsubscribes": "bool",
+}, total=False)
+
 # Whether a recipient has opted out of tracking.
 OptOut = TypedDict("OptOut", {
     "address": "str",
@@ -1479,6 +1485,7 @@ SubmitRequest = TypedDict("SubmitRequest", {
     "class": "Class | None",
     "class_": "Class | None",
     "default_values": "dict[str, str]",
+    "derive_text": "bool",
     "dry_run": "bool",
     "from": "str",
     "from_": "str",
@@ -1487,6 +1494,7 @@ SubmitRequest = TypedDict("SubmitRequest", {
     "idempotency_key": "str",
     "lifetime_seconds": "int",
     "list": "str",
+    "obeyed_suppressions": "ObeyedSuppressions | None",
     "personalizations": "list[Personalization]",
     "pool": "str",
     "raw": "bytes",
@@ -1495,6 +1503,7 @@ SubmitRequest = TypedDict("SubmitRequest", {
     "require_tls": "bool",
     "send_at": "str | datetime | None",
     "sender": "str",
+    "shared_message_id": "bool",
     "subject": "str",
     "tags": "dict[str, str]",
     "text": "str",
