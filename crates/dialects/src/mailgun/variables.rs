@@ -69,7 +69,8 @@ pub(super) fn personalize(
         if !seen.insert(address.clone()) {
             continue;
         }
-        let own = variables.remove(&address).or_else(|| variables.remove(&address.to_lowercase()));
+        let own =
+            variables.remove(&address).or_else(|| variables.remove(&address.to_ascii_lowercase()));
         let own = own.into_iter().flatten().map(|(name, value)| (name, text_of(value)));
         let mut values = BTreeMap::new();
         let mut tags = BTreeMap::new();
@@ -124,7 +125,7 @@ fn by_address(json: &[u8]) -> Result<HashMap<String, Variables>, Error> {
     let mut taken: HashSet<String> = addresses.iter().cloned().collect();
     let mut all = HashMap::new();
     for (address, variables) in addresses.into_iter().zip(given.into_values()) {
-        let lower = address.to_lowercase();
+        let lower = address.to_ascii_lowercase();
         let key = if taken.insert(lower.clone()) { lower } else { address };
         match variables {
             Value::Object(variables) => drop(all.insert(key, variables)),

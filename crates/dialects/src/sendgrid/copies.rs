@@ -58,7 +58,8 @@ pub(super) fn messages(mut mail: Mail, room: usize) -> Result<SubmitBatchRequest
             continue;
         };
         // A message has one copy for each address, so a second copy needs another message.
-        let copy = copies.entry(bare_address(to).unwrap_or_default().to_lowercase()).or_insert(0);
+        let copy =
+            copies.entry(bare_address(to).unwrap_or_default().to_ascii_lowercase()).or_insert(0);
         *copy += 1;
         let key = (*copy, envelope.from.clone(), envelope.send_at.map(|time| time.seconds));
         let index = *shared.entry(key).or_insert(messages.len());
