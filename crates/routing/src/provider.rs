@@ -14,17 +14,27 @@ use crate::host::{is_host_name, normalise};
 
 const BUILT_IN: &str = include_str!("../providers.toml");
 /// The largest domains of mailbox providers whose MX hosts are in another domain.
-const OWN_DOMAINS: [&str; 10] = [
-    "gmail.com",
-    "googlemail.com",
-    "yahoo.com",
+const OWN_DOMAINS: &[&str] = &[
+    "126.com",
+    "163.com",
     "aol.com",
+    "att.net",
+    "bk.ru",
+    "btinternet.com",
+    "gmail.com",
+    "gmx.de",
+    "googlemail.com",
+    "hotmail.co.uk",
     "hotmail.com",
+    "hotmail.fr",
     "live.com",
     "me.com",
-    "att.net",
-    "163.com",
-    "126.com",
+    "msn.com",
+    "sbcglobal.net",
+    "wanadoo.fr",
+    "yahoo.co.uk",
+    "yahoo.com",
+    "yahoo.fr",
 ];
 
 /// A provider and its mail exchangers' names.

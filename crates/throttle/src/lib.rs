@@ -49,7 +49,7 @@ mod wait;
 mod waiter;
 mod waiting;
 
-pub use learning::block::Party;
+pub use learning::block::Witness;
 pub use learning::caps::{Cap, Window};
 pub use learning::state::{Learned, State};
 pub use learning::tracker::{Answer, Attempt};

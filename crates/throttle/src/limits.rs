@@ -49,7 +49,7 @@ impl Limits {
     }
 
     /// The limits of a part of a tenant's mail: none, until the provider refuses it.
-    pub fn of_tenant() -> Self {
+    pub fn until_refused() -> Self {
         let start = Start { rate: None, connections: 1 };
         Self { start: Some(start), ..Self::new(None, 1) }
     }

@@ -182,7 +182,7 @@ impl Judge {
 
     /// Brings the retry forward if the throttle reacts to the refusal. The job then waits for the learned limit, or for
     /// the end of the pause.
-    pub(crate) fn adjust(
+    pub(crate) fn retry_sooner(
         &self,
         job: &Job,
         mut judgement: Judgement,
@@ -194,13 +194,15 @@ impl Judge {
             Reaction::Counted => event.attempt,
             Reaction::Paused => 0,
         };
-        if let Some(next) = event.next_attempt_at.as_mut() {
-            let now = event.occurred_at;
-            let sooner = match step {
-                0 => now.checked_add(PACED_DELAY).ok(),
-                step => self.backoff.next(step, now, job.expires_at),
-            };
-            *next = sooner.map_or(*next, |sooner| sooner.min(*next));
+        let now = event.occurred_at;
+        let sooner = match step {
+            0 => now.checked_add(PACED_DELAY).ok().filter(|at| *at < job.expires_at),
+            step => self.backoff.next(step, now, job.expires_at),
+        };
+        // A job has expired if its usual retry is too late. This one may be in time.
+        if let (Some(sooner), EventKind::Deferred | EventKind::Expired) = (sooner, event.kind) {
+            event.kind = EventKind::Deferred;
+            event.next_attempt_at = Some(event.next_attempt_at.unwrap_or(sooner).min(sooner));
         }
         Judgement { is_paced: reaction == Reaction::Paced, ..judgement }
     }
@@ -393,10 +395,35 @@ pub(crate) mod tests {
             };
             let job = Job { attempt, ..job() };
             let judged = judge.judge(&job, &Provider::new("b.example"), result, None, at(0));
-            let adjusted = judge.adjust(&job, judged, Reaction::Paced);
+            let adjusted = judge.retry_sooner(&job, judged, Reaction::Paced);
             adjusted.event.next_attempt_at.unwrap().as_second() - NOW
         });
         assert!(matches!(pauses, [5, 5, 5, 80..=120, 8000..=12_000]), "{pauses:?}");
+    }
+
+    #[test]
+    fn short_lived_mail_outlives_a_block_and_no_verdict_changes() {
+        let judge = Judge {
+            classifier: Classifier::builtin(),
+            backoff: Backoff::new([60, 1800].map(Duration::from_secs).into()).unwrap(),
+        };
+        for (text, lifetime, reaction, expected) in [
+            ("your IP is blocked", 600, Reaction::Counted, EventKind::Deferred),
+            ("your IP is blocked", 10, Reaction::Paused, EventKind::Deferred),
+            ("your IP is blocked", 3, Reaction::Paused, EventKind::Expired),
+            ("message rejected as spam", 600, Reaction::Paused, EventKind::Bounced),
+        ] {
+            let result = AttemptResult::Refused {
+                by: Party::Peer,
+                is_second_choice: false,
+                stage: SmtpStage::EndOfData,
+                reply: Reply::new(550, None, text),
+            };
+            let job = Job { expires_at: at(lifetime), ..job() };
+            let judged = judge.judge(&job, &Provider::new("b.example"), result, None, at(0));
+            let event = judge.retry_sooner(&job, judged, reaction).event;
+            assert_eq!(event.kind, expected, "{text}, {lifetime} s");
+        }
     }
 
     #[test]

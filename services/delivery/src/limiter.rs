@@ -168,7 +168,7 @@ impl Limiter {
         let reset = |state: Arc<State>| async move {
             let limits = match state.scope() {
                 Scope::Path(path) => self.of(path),
-                Scope::Tenant { .. } => Limits::of_tenant(),
+                Scope::Tenant { .. } => Limits::until_refused(),
             };
             // The states of shared warm-ups have only counts, and other limits.
             if state.learned(self.clock.now()) != Learned::default() {

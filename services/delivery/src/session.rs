@@ -2,6 +2,7 @@
 
 mod admit;
 pub(crate) mod attempt;
+mod block;
 pub(crate) mod cpu;
 mod learning;
 pub(crate) mod open;

@@ -1,7 +1,7 @@
 //! The rule that tells a block from single refusals (ADR 92).
 //!
 //! A provider blocks a scope if it has refused several attempts in a row, and accepted none. Anybody can provoke
-//! refusals for a mailbox or a domain of their own, so these must also come from several parties.
+//! refusals for a mailbox or a domain of their own, so these must also come from several witnesses.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::AddAssign;
@@ -9,19 +9,17 @@ use std::ops::AddAssign;
 use model::{Address, Class, Domain};
 use serde::{Deserialize, Serialize};
 
-/// A block needs this many refusals in a row, from this many parties.
+/// A block needs this many refusals in a row, from this many witnesses.
 const MIN_REFUSALS: u32 = 10;
-const MIN_PARTIES: u32 = 3;
+const MIN_WITNESSES: u32 = 3;
 
-/// Who can have caused a refusal.
+/// Who can have caused a refusal. Refusals with the same witness count as one opinion.
 #[derive(Debug, Clone, Copy)]
-pub struct Party(u64);
+pub struct Witness(u64);
 
-impl Party {
-    /// Only the provider itself. It counts as any number of parties.
+impl Witness {
+    /// Only the provider itself. It counts as any number of witnesses.
     pub const PROVIDER: Self = Self(u64::MAX);
-    /// Anybody. Such refusals prolong a block, and do not prove one.
-    pub const STRANGER: Self = Self(0);
 
     /// The provider, or the owner of this mailbox.
     pub fn mailbox(address: &Address) -> Self {
@@ -38,26 +36,26 @@ impl Party {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Streak {
     pub(crate) refusals: u32,
-    /// One bit for each party.
-    parties: u64,
+    /// One bit for each witness.
+    witnesses: u64,
     pub(crate) has_transactional: bool,
 }
 
 impl Streak {
     /// One refusal of mail of `class`.
-    pub(crate) fn of(class: Class, Party(parties): Party) -> Self {
-        Self { refusals: 1, parties, has_transactional: class == Class::Transactional }
+    pub(crate) fn of(class: Class, Witness(witnesses): Witness) -> Self {
+        Self { refusals: 1, witnesses, has_transactional: class == Class::Transactional }
     }
 
     pub(crate) fn is_block(self) -> bool {
-        self.refusals >= MIN_REFUSALS && self.parties.count_ones() >= MIN_PARTIES
+        self.refusals >= MIN_REFUSALS && self.witnesses.count_ones() >= MIN_WITNESSES
     }
 }
 
 impl AddAssign for Streak {
     fn add_assign(&mut self, other: Self) {
         self.refusals = self.refusals.saturating_add(other.refusals);
-        self.parties |= other.parties;
+        self.witnesses |= other.witnesses;
         self.has_transactional |= other.has_transactional;
     }
 }
@@ -88,7 +86,7 @@ mod tests {
     impl Sender {
         fn new() -> Self {
             let path = Path { provider: Provider::new("google"), source: "eu-1".parse().unwrap() };
-            let mut limits = Limits::of_tenant();
+            let mut limits = Limits::until_refused();
             limits.start.as_mut().unwrap().rate = Some(Rate::per_second(20));
             let tracker = Tracker::new(Scope::Path(path), limits);
             Self { tracker, tenant: "acme".parse().unwrap(), now: 1e9 }
@@ -111,9 +109,9 @@ mod tests {
             self.record(Answer::Unnamed(Attempt::First(&self.tenant.clone()), None));
         }
 
-        fn block(&mut self, times: u32, class: Class, party: Party) {
+        fn block(&mut self, times: u32, class: Class, witness: Witness) {
             for _ in 0..times {
-                self.record(Answer::Blocked(&Reply::new(550, None, "blocked"), class, party));
+                self.record(Answer::Blocked(&Reply::new(550, None, "blocked"), class, witness));
             }
         }
 
@@ -133,12 +131,12 @@ mod tests {
         let mut sender = Sender::new();
         (0..500).for_each(|_| sender.accept());
         assert!(sender.rate() > 60.0);
-        sender.block(MIN_REFUSALS, Class::Bulk, Party::PROVIDER);
+        sender.block(MIN_REFUSALS, Class::Bulk, Witness::PROVIDER);
         let probe = |_| {
             let pause = sender.pause(Class::Bulk);
             sender.now += pause;
             sender.reject();
-            sender.block(1, Class::Bulk, Party::STRANGER);
+            sender.block(1, Class::Bulk, Witness::PROVIDER);
             pause.round()
         };
         let pauses: Vec<_> = (0..20).map(probe).collect();
@@ -150,27 +148,26 @@ mod tests {
     #[test]
     fn transactional_mail_is_paused_only_after_its_own_refusal() {
         let mut sender = Sender::new();
-        sender.block(MIN_REFUSALS, Class::Bulk, Party::PROVIDER);
+        sender.block(MIN_REFUSALS, Class::Bulk, Witness::PROVIDER);
         assert!(sender.pause(Class::Bulk) > 0.0 && sender.pause(Class::Transactional) == 0.0);
         sender.now -= 0.5;
-        sender.block(1, Class::Transactional, Party::PROVIDER);
+        sender.block(1, Class::Transactional, Witness::PROVIDER);
         assert!(sender.pause(Class::Transactional) > 0.0);
     }
 
     #[test]
-    fn a_block_needs_several_parties_and_no_accepted_message() {
+    fn a_block_needs_several_witnesses_and_no_accepted_message() {
         let domains = ["a.test", "b.test", "c.test", "d.test"].map(|name| name.parse().unwrap());
         let mut sender = Sender::new();
-        sender.block(100, Class::Bulk, Party::STRANGER);
-        sender.block(100, Class::Bulk, Party::customer(&domains[0]));
+        sender.block(100, Class::Bulk, Witness::customer(&domains[0]));
         for _ in 0..10 {
             assert!(!sender.tracker.is_blocked());
             sender.accept();
-            sender.block(MIN_REFUSALS - 1, Class::Bulk, Party::PROVIDER);
+            sender.block(MIN_REFUSALS - 1, Class::Bulk, Witness::PROVIDER);
         }
         sender.accept();
         for domain in &domains {
-            sender.block(3, Class::Bulk, Party::customer(domain));
+            sender.block(3, Class::Bulk, Witness::customer(domain));
         }
         assert!(sender.tracker.is_blocked());
     }

@@ -239,7 +239,7 @@ mod tests {
             provider: Provider::new("google"),
             source: "eu-1".parse().unwrap(),
         }));
-        let learning = Limits::of_tenant();
+        let learning = Limits::until_refused();
         let now = 1e9;
         for (carried, expected) in [(1, None), (20, Some(20)), (1, Some(20)), (1, Some(1))] {
             let news = News { carried_when_refused: Some(carried), ..News::default() };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{Class, Reply, Tenant, Timestamp, without_addresses};
 
-use super::block::{Party, Streak};
+use super::block::{Streak, Witness};
 use super::state::{News, State};
 use super::unnamed::Counts;
 use super::{Seconds, seconds, timestamp};
@@ -23,7 +23,7 @@ pub enum Answer<'a> {
     /// A refusal that names no limit. If it is a temporary one that could hide a limit, it is given.
     Unnamed(Attempt<'a>, Option<&'a Reply>),
     /// A refusal of mail of this class that is about the whole scope. Record it before its [`Self::Unnamed`].
-    Blocked(&'a Reply, Class, Party),
+    Blocked(&'a Reply, Class, Witness),
     /// A refusal, because mail comes too fast.
     TooFast(&'a Reply),
     /// A refusal, because the connection has carried this many messages.
@@ -168,8 +168,8 @@ impl Tracker {
                 self.news.replies.rejected += 1;
                 return self.record_passed(attempt, refusal);
             }
-            Answer::Blocked(reply, class, party) => {
-                self.news.replies.streak += Streak::of(class, party);
+            Answer::Blocked(reply, class, witness) => {
+                self.news.replies.streak += Streak::of(class, witness);
                 self.record_reply(reply);
             }
             Answer::TooFast(reply) => {

@@ -168,6 +168,7 @@ impl Case<'_> {
                     &self.retry_remedy(diagnosis),
                 )
             },
+            None if self.limited_mail().is_some() => self.turn(None),
             None if !self.has_workers => wait(
                 Cause::NoWorker,
                 "A worker, but none is running.",
@@ -243,6 +244,11 @@ impl Case<'_> {
         Wait { cause: Cause::Turn, waits_for, remedy, since: self.last.occurred_at, expected_at }
     }
 
+    /// Some mail of the job's tenant that its provider limits, with the limit.
+    fn limited_mail(&self) -> Option<&str> {
+        limited_mail(self.provider?, Some(self.last.tenant.as_str()))
+    }
+
     /// Describes what limits the mail to a provider, and the remedy.
     fn limited(&self, provider: &ProviderTraffic) -> (String, String) {
         let name = &provider.provider;
@@ -259,7 +265,7 @@ impl Case<'_> {
                 format!("If the provider allows more: postrider limit set {name} --{flag} ...")
             }
         };
-        if let Some(mail) = limited_mail(provider, Some(self.last.tenant.as_str())) {
+        if let Some(mail) = self.limited_mail() {
             return (
                 format!("Its turn: {name} limits {mail}."),
                 "Send only to people who want it, and see `postrider problems`. The limit rises by itself.".to_owned(),

@@ -88,7 +88,7 @@ impl TenantScopes {
     /// Learns from a `refusal` that is about `scope`, of an attempt that began at `began`.
     pub(crate) async fn record_refusal(&self, scope: Scope, refusal: Answer<'_>, began: Timestamp) {
         self.watch(scope.clone());
-        self.throttle.record(scope.clone(), &Limits::of_tenant(), refusal, began).await;
+        self.throttle.record(scope.clone(), &Limits::until_refused(), refusal, began).await;
         if self.rate(&scope).is_some() {
             self.limit_found.notify_one();
         }
@@ -103,7 +103,9 @@ impl TenantScopes {
         began: Timestamp,
     ) {
         for (_, watched) in self.watched(provider, job) {
-            self.throttle.record(watched.scope.clone(), &Limits::of_tenant(), answer, began).await;
+            self.throttle
+                .record(watched.scope.clone(), &Limits::until_refused(), answer, began)
+                .await;
         }
     }
 
@@ -118,16 +120,10 @@ impl TenantScopes {
         watched.find(|(kind, one)| Some(*kind) > passed && self.rate(&one.scope).is_some())
     }
 
-    /// Whether `provider` blocks a scope of `job`.
-    pub(crate) fn is_blocked(&self, provider: &Provider, job: &Job) -> bool {
-        let mut watched = self.watched(provider, job).into_iter();
-        watched.any(|(_, one)| self.throttle.is_blocked(one.scope.clone()))
-    }
-
     /// Waits for a token of `limited`. Returns `false` if that takes too long.
     pub(crate) async fn token(&self, limited: &TenantScope, class: Class) -> bool {
         let _asking = Arc::clone(&limited.state.lock().asking);
-        let limits = Limits::of_tenant();
+        let limits = Limits::until_refused();
         let waiter: Arc<dyn Waiter> = Arc::new(OneJob(class));
         let token = self.throttle.token(limited.scope.clone(), &limits, &waiter);
         tokio::time::timeout(TOKEN_TIMEOUT, token).await.is_ok()
@@ -161,7 +157,7 @@ impl TenantScopes {
     }
 
     fn rate(&self, scope: &Scope) -> Option<f64> {
-        self.throttle.rate(scope.clone(), &Limits::of_tenant())
+        self.throttle.rate(scope.clone(), &Limits::until_refused())
     }
 }
 

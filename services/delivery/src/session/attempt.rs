@@ -99,7 +99,7 @@ async fn send(
     let mut judgement = sender.judge.judge(job, provider, result, hop, now);
     let doubt = review_relay(sender, site, connection, outgoing, &mut judgement);
     if let Some(reaction) = reaction {
-        judgement = sender.judge.adjust(job, judgement, reaction);
+        judgement = sender.judge.retry_sooner(job, judgement, reaction);
     }
     if is_paced || doubt.is_some() {
         return Disposition::Settle(Box::new(judgement));

@@ -4,10 +4,11 @@
 //! no circuit breaker and no other mail exchanger: the limit applies to all of them.
 
 use classify::{Limited, Refusal, SmtpStage, Subject};
-use model::{Address, Class, Provider, Reply, Timestamp};
-use smtp::client::{self, Outcome};
-use throttle::{Answer, Attempt, Party, SlotGuard, Waiter as _};
+use model::{Address, Provider, Reply, Timestamp};
+use smtp::client::{Outcome, Party};
+use throttle::{Answer, Attempt, SlotGuard};
 
+use super::block::Block;
 use super::peer::Permit;
 use super::sender::Sender;
 use crate::connect::{Blame, Connection, NotConnected};
@@ -46,7 +47,7 @@ pub(super) async fn record_outcome(
         }
         Outcome::Refused(refusal) => refusal,
     };
-    if refusal.by == client::Party::Us {
+    if refusal.by == Party::Us {
         return None;
     }
     let stage = stage(refusal.verb);
@@ -60,8 +61,11 @@ pub(super) async fn record_outcome(
     let reply = &refusal.reply.without_recipient(&active.job.recipient);
     let is_permanent_for_recipient = reply.is_permanent() && stage.knows_the_recipient();
     let reaction = match meaning {
-        Meaning::Block(subject) => transaction.record_block(subject, stage, reply).await,
-        Meaning::Limit(_) | Meaning::Other => None,
+        Meaning::Block(subject) if !transaction.is_relayed => {
+            let block = Block { sender, site, permit, mx_host: &hop.mx_host, stage, reply, began };
+            block.record_for_message(active, subject).await
+        }
+        Meaning::Block(_) | Meaning::Limit(_) | Meaning::Other => None,
     };
     if !sender.standings.speaks_for_provider(&permit.target) {
         return reaction;
@@ -156,7 +160,8 @@ impl Transaction<'_> {
             let refusal = Refusal::from_reply(stage, reply, self.provider);
             let is_explicit = limited == Limited::SendingDomain
                 || self.sender.judge.classifier.subject(&refusal) == Some(Subject::Source);
-            if !(is_own_domain(self.active, self.mx_host) && is_explicit) {
+            let domain = self.active.job.destination().as_str();
+            if !(is_explicit && routing::is_own_domain(domain, self.mx_host)) {
                 return self.record_refusal(ScopeKind::RecipientDomain, too_fast).await;
             }
         }
@@ -171,64 +176,6 @@ impl Transaction<'_> {
         }
         true
     }
-
-    /// Records a refusal for a block of `subject`, in each scope that can explain it (ADR 92).
-    async fn record_block(
-        &self,
-        subject: Subject,
-        stage: SmtpStage,
-        reply: &Reply,
-    ) -> Option<Reaction> {
-        let job = &*self.active.job;
-        // A stranger can write a part of a transactional message, such as the name in a form.
-        let is_one_message = subject == Subject::Content && job.class == Class::Transactional;
-        if is_one_message || self.is_relayed || job.tenant.is_operator() {
-            return None;
-        }
-        if stage.knows_the_recipient() && !is_own_domain(self.active, self.mx_host) {
-            let refusal = Answer::Blocked(reply, job.class, Party::mailbox(&job.recipient));
-            self.record_refusal(ScopeKind::RecipientDomain, refusal).await;
-        }
-        let party = party(self.sender, self.active, self.provider, self.mx_host, stage);
-        let refusal = Answer::Blocked(reply, job.class, party);
-        if subject == Subject::Source {
-            self.permit.slot.record(refusal, self.began).await;
-        }
-        // Whatever a reply to the content says, the content may have caused it.
-        if subject != Subject::Source || stage == SmtpStage::EndOfData {
-            self.record_refusal(ScopeKind::Campaign, refusal).await;
-            if subject != Subject::Content {
-                self.record_refusal(ScopeKind::SendingDomain, refusal).await;
-            }
-        }
-        let is_paused = self.sender.throttle.is_blocked(&self.permit.target.path)
-            || self.scopes.is_blocked(self.provider, job);
-        Some(if is_paused { Reaction::Paused } else { Reaction::Counted })
-    }
-}
-
-/// Who can have caused a refusal of `active` by `mx_host`. Anybody's domain can name a host of a well-known provider.
-fn party(
-    sender: &Sender,
-    active: &ActiveJob,
-    provider: &Provider,
-    mx_host: &str,
-    stage: SmtpStage,
-) -> Party {
-    let is_own = is_own_domain(active, mx_host);
-    if !stage.knows_the_recipient() && (is_own || !sender.limiter.knows(provider)) {
-        Party::PROVIDER
-    } else if is_own {
-        Party::mailbox(&active.job.recipient)
-    } else if active.is_proven {
-        Party::customer(active.job.destination())
-    } else {
-        Party::STRANGER
-    }
-}
-
-fn is_own_domain(active: &ActiveJob, mx_host: &str) -> bool {
-    routing::is_own_domain(active.job.destination().as_str(), mx_host)
 }
 
 /// Records a connection that failed. A paced refusal has then been dealt with: at most one job loses an attempt, so
@@ -236,10 +183,11 @@ fn is_own_domain(active: &ActiveJob, mx_host: &str) -> bool {
 pub(super) async fn record_failure(
     sender: &Sender,
     site: &Site,
-    Permit { slot, target }: &Permit,
+    permit: &Permit,
     failure: &NotConnected,
     began: Timestamp,
 ) -> Option<Reaction> {
+    let Permit { slot, target } = permit;
     let refusal = failure.refused_at.zip(failure.reply.as_ref());
     let hop = failure.hop.as_ref();
     let provider = &target.path.provider;
@@ -250,11 +198,8 @@ pub(super) async fn record_failure(
     // A source that a relay refuses is out of order, and is tested as such.
     if matches!(meaning, Meaning::Block(_)) && failure.blame != Blame::Source {
         let mx_host = hop.map_or("", |hop| &hop.mx_host);
-        let (class, party) =
-            site.peek(|next| (next.job.class, party(sender, next, provider, mx_host, stage)))?;
-        slot.record(Answer::Blocked(reply, class, party), began).await;
-        let is_paused = sender.throttle.is_blocked(&target.path) && !site.has_notice();
-        reaction = Some(if is_paused { Reaction::Paused } else { Reaction::Counted });
+        let block = Block { sender, site, permit, mx_host, stage, reply, began };
+        reaction = block.record_for_session().await;
     }
     if !sender.standings.speaks_for_provider(target) {
         return reaction;

@@ -217,7 +217,7 @@ pub(super) fn judge_failure(
     let provider = site.route.provider_of(hop.as_ref().map_or("", |hop| &hop.mx_host));
     let judgement = sender.judge.judge(&active.job, provider, result, hop, now);
     match reaction {
-        Some(reaction) => sender.judge.adjust(&active.job, judgement, reaction),
+        Some(reaction) => sender.judge.retry_sooner(&active.job, judgement, reaction),
         None => judgement,
     }
 }

@@ -1,0 +1,110 @@
+//! Counts a refusal for a block in each scope that can explain it (docs/blocks.md, ADR 92).
+//!
+//! Invariant: a refusal that anybody can have provoked counts only for that tenant's mail to that domain.
+
+use classify::{SmtpStage, Subject};
+use model::{Class, Provider, Reply, Timestamp};
+use throttle::{Answer, Waiter as _, Witness};
+
+use super::peer::Permit;
+use super::sender::Sender;
+use crate::job::ActiveJob;
+use crate::judge::Reaction;
+use crate::limiter::tenant_scopes::ScopeKind;
+use crate::site::Site;
+
+/// A refusal that says that mail is blocked.
+pub(super) struct Block<'a> {
+    pub(super) sender: &'a Sender,
+    pub(super) site: &'a Site,
+    pub(super) permit: &'a Permit,
+    pub(super) mx_host: &'a str,
+    pub(super) stage: SmtpStage,
+    pub(super) reply: &'a Reply,
+    /// When the refused attempt began.
+    pub(super) began: Timestamp,
+}
+
+impl Block<'_> {
+    /// Records the refusal of a connection, which was for the site's next job.
+    pub(super) async fn record_for_session(&self) -> Option<Reaction> {
+        let (class, witness) = self.site.peek(|next| (next.job.class, self.witness(next)))?;
+        // A notice is attempted during a pause, so only its retry schedule holds it back.
+        let is_paused = self.record_for_source(class, witness).await && !self.site.has_notice();
+        Some(if is_paused { Reaction::Paused } else { Reaction::Counted })
+    }
+
+    /// Records the refusal of `active`, which objects to `subject`. `None` if it cannot be part of a block.
+    pub(super) async fn record_for_message(
+        &self,
+        active: &ActiveJob,
+        subject: Subject,
+    ) -> Option<Reaction> {
+        let job = &*active.job;
+        // A stranger can write a part of a transactional message, such as the name in a form.
+        let is_one_message = subject == Subject::Content && job.class == Class::Transactional;
+        if is_one_message || job.tenant.is_operator() {
+            return None;
+        }
+        let witness = self.witness(active);
+        if subject == Subject::Source && self.record_for_source(job.class, witness).await {
+            return Some(Reaction::Paused);
+        }
+        // Whatever a reply to the content says, the content may have caused it.
+        let may_be_tenants = subject != Subject::Source || self.stage == SmtpStage::EndOfData;
+        let mailbox = Some(Witness::mailbox(&job.recipient));
+        let witnesses = [
+            (ScopeKind::RecipientDomain, mailbox.filter(|_| !self.is_own_domain(active))),
+            (ScopeKind::Campaign, witness.filter(|_| may_be_tenants)),
+            (
+                ScopeKind::SendingDomain,
+                witness.filter(|_| may_be_tenants && subject != Subject::Content),
+            ),
+        ];
+        let mut is_paused = false;
+        for (kind, witness) in witnesses {
+            if let Some((scope, witness)) = kind.of(self.provider(), job).zip(witness) {
+                let refusal = Answer::Blocked(self.reply, job.class, witness);
+                let scopes = &self.sender.limiter.tenant_scopes;
+                scopes.record_refusal(scope.clone(), refusal, self.began).await;
+                is_paused |= self.sender.throttle.is_blocked(scope);
+            }
+        }
+        // Jobs wait for the scopes at their site's provider, and not for those at a backup MX host of another one.
+        let is_held = is_paused && self.provider() == self.site.provider();
+        Some(if is_held { Reaction::Paused } else { Reaction::Counted })
+    }
+
+    /// Returns whether the source is paused, and this refusal has counted for that.
+    async fn record_for_source(&self, class: Class, witness: Option<Witness>) -> bool {
+        let Some(witness) = witness else {
+            return false;
+        };
+        self.permit.slot.record(Answer::Blocked(self.reply, class, witness), self.began).await;
+        self.sender.throttle.is_blocked(&self.permit.target.path)
+    }
+
+    /// Who can have caused the refusal of `active`. `None`: anybody, because any domain can name a provider's host.
+    fn witness(&self, active: &ActiveJob) -> Option<Witness> {
+        let is_own_domain = self.is_own_domain(active);
+        let is_small_provider = || {
+            !self.sender.limiter.knows(self.provider())
+                && self.sender.standings.speaks_for_provider(&self.permit.target)
+        };
+        if !self.stage.knows_the_recipient() && (is_own_domain || is_small_provider()) {
+            Some(Witness::PROVIDER)
+        } else if is_own_domain {
+            Some(Witness::mailbox(&active.job.recipient))
+        } else {
+            active.is_proven.then(|| Witness::customer(active.job.destination()))
+        }
+    }
+
+    fn is_own_domain(&self, active: &ActiveJob) -> bool {
+        routing::is_own_domain(active.job.destination().as_str(), self.mx_host)
+    }
+
+    fn provider(&self) -> &Provider {
+        self.site.route.provider_of(self.mx_host)
+    }
+}
