@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn small_amounts_do_not_starve_a_large_one() {
         let semaphore = FairSemaphore::new(480);
-        let _not_sparse = semaphore.acquire(flow("films"), 20).now_or_never();
+        let _not_sparse = semaphore.acquire(flow("films"), 60).now_or_never();
         let mut small = all(&semaphore, "acme");
         let mut large = Box::pin(semaphore.acquire(flow("films"), 50));
         for _ in 0..50 {

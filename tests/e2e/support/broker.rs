@@ -38,7 +38,7 @@ pub(crate) fn settings(url: &str) -> Settings {
 
 /// A job of the first tenant.
 pub(crate) fn job(id: JobId, class: Class, to: &Domain) -> JobRef<'_> {
-    static ACME: LazyLock<Tenant> = LazyLock::new(|| "acme".parse().unwrap());
+    static ACME: LazyLock<Tenant> = LazyLock::new(|| "acme".parse().expect("a valid name"));
     JobRef { id, tenant: &ACME, class, to }
 }
 

@@ -14,7 +14,7 @@ pub(crate) fn beside(other: &str, stem: &str, count: usize) -> anyhow::Result<Ve
     let job = JobId::fresh();
     let lane_of = |name: &str| {
         let domain: Domain = format!("{name}.example").parse().context("no domain")?;
-        anyhow::Ok(lanes.lane(&domain, job).clone())
+        anyhow::Ok(lanes.lane(&domain, job))
     };
     let lane = lane_of(other)?;
     lane_of(stem)?;
