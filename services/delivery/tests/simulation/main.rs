@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use crate::world::World;
 
 /// The worlds of `make test`, unless `SIMULATION_SEEDS` names others. They take little CPU, and have different shapes.
-const SEEDS: [u64; 7] = [4, 6, 8, 9, 13, 14, 19];
+const SEEDS: [u64; 7] = [4, 8, 13, 14, 58, 170, 242];
 
 /// Each world runs in a process of its own, which is this test again, on the simulated kernel.
 #[test]
