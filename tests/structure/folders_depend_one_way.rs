@@ -38,7 +38,7 @@ const DELIVERY: Arrows = &[
     ("window",     ""),
     ("job",        "judge window"),
     ("message",    "cache judge"),
-    ("limiter",    "config"),
+    ("limiter",    "config job"),
     ("connect",    "cache judge config"),
     ("sources",    "cache judge config connect"),
     ("metrics",    "job sources"),
@@ -49,7 +49,7 @@ const DELIVERY: Arrows = &[
     ("sites",      "judge config job sources metrics connect site session limiter"),
     ("pull",       "cache judge config window job sources policy settle sites"),
     ("inspect",    "job sources metrics connect site settle sites pull limiter"),
-    ("problems",   "sources pull"),
+    ("problems",   "sources pull limiter"),
     ("service",    "judge config window job message connect sources metrics policy site settle session sites pull inspect problems limiter"),
 ];
 

@@ -29,6 +29,12 @@ impl Classifier {
             Reason::Blocked | Reason::BadReputation => {
                 self.subject(refusal).unwrap_or(Subject::Content)
             }
+            // At MAIL FROM, a server can only object to the sender.
+            Reason::PolicyViolation | Reason::Undefined
+                if refusal.stage == Some(SmtpStage::MailFrom) && !refusal.is_temporary() =>
+            {
+                Subject::SendingDomain
+            }
             _ => return None,
         };
         Some(match refusal.stage {
@@ -52,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_block_is_about_what_it_names_or_else_the_least_that_the_server_has_seen() {
-        use SmtpStage::{EndOfData, Greeting, RcptTo};
+        use SmtpStage::{EndOfData, Greeting, MailFrom, RcptTo};
         use Subject::{Content, SendingDomain, Source};
 
         let classifier = Classifier::builtin();
@@ -66,6 +72,8 @@ mod tests {
             (RcptTo, "550 invalid DNS MX or A/AAAA resource record", Some(SendingDomain)),
             (EndOfData, "554 5.7.1 Message rejected as spam", Some(Content)),
             (EndOfData, "554 Mail from 192.0.2.1 contains a blacklisted URL", Some(Content)),
+            (EndOfData, "550 5.7.1 [192.0.2.1] This message has been blocked", Some(Content)),
+            (MailFrom, "550 5.7.1 Access denied", Some(SendingDomain)),
             (Greeting, "554 Blocked", Some(Source)),
             (RcptTo, "554 Blocked", Some(SendingDomain)),
             (EndOfData, "554 Blocked", Some(Content)),

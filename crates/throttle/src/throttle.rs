@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use model::{Path, Provider, Sabotage};
+use model::{Class, Path, Provider, Sabotage};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::gate::Gate;
 use crate::heartbeat;
-use crate::learning::sharing::Backup;
+use crate::learning::sharing::{Backup, now};
 use crate::lease::LeaseTerms;
 use crate::link::{Link, Locate, Unavailable};
 use crate::path_use::PathUse;
@@ -272,6 +272,12 @@ impl Throttle {
     /// Whether the provider of `scope` blocks its mail, as far as this worker knows.
     pub fn is_blocked(&self, scope: impl Into<Scope>) -> bool {
         self.inner.existing_gate(&scope.into()).is_some_and(|gate| gate.is_blocked())
+    }
+
+    /// Whether mail of `class` in `scope` must wait for the end of a pause now.
+    pub fn is_paused(&self, scope: &Scope, class: Class) -> bool {
+        let stop = |gate: Arc<Gate>| gate.tracker().stop(class, now());
+        matches!(self.inner.existing_gate(scope).and_then(stop), Some((Bottleneck::Pause(_), _)))
     }
 
     /// The rate in force for `scope`, in messages per second. `None`: there is no limit.

@@ -5,6 +5,7 @@ pub(crate) mod duplicates;
 pub(crate) mod first_portion;
 pub(crate) mod orders;
 pub(crate) mod poison;
+pub(crate) mod scopes;
 pub(crate) mod screen;
 pub(crate) mod send_locks;
 
@@ -16,7 +17,7 @@ use queue::JobLease;
 
 use self::custody::Custody;
 use self::duplicates::InProgress;
-use crate::limiter::tenant_scopes::ScopeKind;
+use self::scopes::ScopeKind;
 use crate::window::Occupancy;
 
 /// A job and its lease.

@@ -6,7 +6,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::AddAssign;
 
-use model::{Address, Class, Domain};
+use model::{Address, Class};
 use serde::{Deserialize, Serialize};
 
 /// A block needs this many refusals in a row, from this many witnesses.
@@ -26,9 +26,9 @@ impl Witness {
         Self(bit(address))
     }
 
-    /// The provider, or its customer with this domain, which used to accept our mail.
-    pub fn customer(domain: &Domain) -> Self {
-        Self(bit(domain))
+    /// The provider, or its customer with this registered domain, which used to accept our mail.
+    pub fn customer(domain: &str) -> Self {
+        Self(bit(&domain))
     }
 }
 
@@ -157,16 +157,16 @@ mod tests {
 
     #[test]
     fn a_block_needs_several_witnesses_and_no_accepted_message() {
-        let domains = ["a.test", "b.test", "c.test", "d.test"].map(|name| name.parse().unwrap());
+        let domains = ["a.test", "b.test", "c.test", "d.test"];
         let mut sender = Sender::new();
-        sender.block(100, Class::Bulk, Witness::customer(&domains[0]));
+        sender.block(100, Class::Bulk, Witness::customer(domains[0]));
         for _ in 0..10 {
             assert!(!sender.tracker.is_blocked());
             sender.accept();
             sender.block(MIN_REFUSALS - 1, Class::Bulk, Witness::PROVIDER);
         }
         sender.accept();
-        for domain in &domains {
+        for domain in domains {
             sender.block(3, Class::Bulk, Witness::customer(domain));
         }
         assert!(sender.tracker.is_blocked());

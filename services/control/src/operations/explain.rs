@@ -268,7 +268,7 @@ impl Case<'_> {
         if let Some(mail) = self.limited_mail() {
             return (
                 format!("Its turn: {name} limits {mail}."),
-                "Send only to people who want it, and see `postrider problems`. The limit rises by itself.".to_owned(),
+                "Send only to people who want it. For a pause, fix what `postrider problems` names. Sending resumes by itself.".to_owned(),
             );
         }
         match limit {

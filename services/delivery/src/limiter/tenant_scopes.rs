@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use model::{Class, Job, Provider, Timestamp};
 use parking_lot::{Mutex, RwLock};
-use throttle::{Answer, Bottleneck, Limits, Mail, Scope, Throttle, Waiter};
+use throttle::{Answer, Bottleneck, Limits, Scope, Throttle, Waiter};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use crate::job::scopes::ScopeKind;
 
 /// The longest that a job waits for a token at a time.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -37,32 +39,6 @@ struct State {
     /// Has one more reference for each job that waits for a token.
     asking: Arc<()>,
     watched_until: Instant,
-}
-
-/// The kinds of scopes, in the order in which a job gets their tokens. So a narrow scope that is paused keeps its jobs
-/// from taking the probes of a wider one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum ScopeKind {
-    RecipientDomain,
-    Campaign,
-    SendingDomain,
-}
-
-impl ScopeKind {
-    const ALL: [Self; 3] = [Self::RecipientDomain, Self::Campaign, Self::SendingDomain];
-
-    /// The scope of this kind that `job` is in. `None` if it has no campaign or the null sender, and for notices.
-    pub(crate) fn of(self, provider: &Provider, job: &Job) -> Option<Scope> {
-        let campaign = &job.labels.campaign;
-        let mail = match self {
-            _ if job.tenant.is_operator() => return None,
-            Self::RecipientDomain => Mail::To(job.destination().clone()),
-            Self::Campaign if campaign.is_empty() => return None,
-            Self::Campaign => Mail::Campaign(campaign.clone()),
-            Self::SendingDomain => Mail::From(job.sender.as_ref()?.domain().clone()),
-        };
-        Some(Scope::Tenant { provider: provider.clone(), tenant: job.tenant.clone(), mail })
-    }
 }
 
 impl TenantScopes {
@@ -109,7 +85,8 @@ impl TenantScopes {
         }
     }
 
-    /// The first scope of `job` that `provider` limits, behind the one that it has `passed`.
+    /// The first scope of `job` that `provider` limits, behind the one that it has `passed`. A token from before a pause
+    /// is void.
     pub(crate) fn limited(
         &self,
         provider: &Provider,
@@ -117,7 +94,13 @@ impl TenantScopes {
         passed: Option<ScopeKind>,
     ) -> Option<(ScopeKind, Arc<TenantScope>)> {
         let mut watched = self.watched(provider, job).into_iter();
-        watched.find(|(kind, one)| Some(*kind) > passed && self.rate(&one.scope).is_some())
+        watched.find(|(kind, one)| {
+            if Some(*kind) > passed {
+                self.rate(&one.scope).is_some()
+            } else {
+                self.throttle.is_paused(&one.scope, job.class)
+            }
+        })
     }
 
     /// Waits for a token of `limited`. Returns `false` if that takes too long.

@@ -9,8 +9,8 @@ use throttle::{Answer, Waiter as _, Witness};
 use super::peer::Permit;
 use super::sender::Sender;
 use crate::job::ActiveJob;
+use crate::job::scopes::ScopeKind;
 use crate::judge::Reaction;
-use crate::limiter::tenant_scopes::ScopeKind;
 use crate::site::Site;
 
 /// A refusal that says that mail is blocked.
@@ -96,7 +96,8 @@ impl Block<'_> {
         } else if is_own_domain {
             Some(Witness::mailbox(&active.job.recipient))
         } else {
-            active.is_proven.then(|| Witness::customer(active.job.destination()))
+            let customer = routing::registered_domain(active.job.destination());
+            active.is_proven.then(|| Witness::customer(customer))
         }
     }
 

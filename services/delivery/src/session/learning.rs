@@ -13,8 +13,9 @@ use super::peer::Permit;
 use super::sender::Sender;
 use crate::connect::{Blame, Connection, NotConnected};
 use crate::job::ActiveJob;
+use crate::job::scopes::ScopeKind;
 use crate::judge::{Reaction, stage};
-use crate::limiter::tenant_scopes::{ScopeKind, TenantScopes};
+use crate::limiter::tenant_scopes::TenantScopes;
 use crate::site::{Site, Turn};
 
 /// Records the outcome of a transaction.

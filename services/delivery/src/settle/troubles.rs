@@ -5,8 +5,10 @@
 
 use std::collections::HashMap;
 
+use classify::{Classifier, Subject};
 use model::{
-    BounceClass, Event, EventKind, Path, Problem, Provider, Severity, Source, Tenant, Timestamp,
+    BounceClass, Event, EventKind, Path, Problem, Provider, Reply, Severity, Source, Tenant,
+    Timestamp,
 };
 use parking_lot::Mutex;
 use records::problems::kinds;
@@ -63,7 +65,7 @@ impl Troubles {
             (EventKind::Delivered, _, Some(hop), _) => state.delivered(&hop.source, &hop.provider),
             // A refused notice must cause no other (ADR 79).
             (_, Some(BounceClass::Reputation), Some(hop), Some(reply))
-                if !event.tenant.is_operator() =>
+                if !event.tenant.is_operator() && may_be_about_source(reply) =>
             {
                 let path = Path { provider: hop.provider.clone(), source: hop.source.clone() };
                 let reply = reply.without_recipient(&event.recipient).to_string();
@@ -90,6 +92,11 @@ impl Troubles {
         });
         state.blocks.iter().filter_map(Block::problem).chain(quarantines).collect()
     }
+}
+
+fn may_be_about_source(reply: &Reply) -> bool {
+    let subject = Classifier::builtin().subject(&classify::Refusal::read(&reply.to_string()));
+    subject.is_none_or(|subject| subject == Subject::Source)
 }
 
 impl State {

@@ -9,8 +9,9 @@ use throttle::Bottleneck;
 
 use super::Sites;
 use crate::job::ActiveJob;
+use crate::job::scopes::ScopeKind;
 use crate::limiter::Limiter;
-use crate::limiter::tenant_scopes::{ScopeKind, TenantScope};
+use crate::limiter::tenant_scopes::TenantScope;
 use crate::site::Site;
 use crate::sources::pools::Placement;
 
