@@ -1,6 +1,5 @@
-//! Logs once when the collector stops accepting telemetry, and once when it accepts it again.
+//! Logs once when the collector stops accepting a signal, and once when it accepts it again.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -12,42 +11,39 @@ use opentelemetry_sdk::metrics::data::ResourceMetrics;
 use opentelemetry_sdk::metrics::exporter::PushMetricExporter;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter};
 
-/// Whether the last export failed. Shared by all exporters.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct ExportStatus {
-    is_lost: Arc<AtomicBool>,
+use crate::Signal;
+
+/// An exporter whose failures are logged. Each signal has its own state, because a collector may
+/// accept one signal and reject another.
+#[derive(Debug)]
+pub(crate) struct MonitoredExporter<E> {
+    exporter: E,
+    signal: Signal,
+    is_failing: AtomicBool,
 }
 
-impl ExportStatus {
-    fn note(&self, sent: OTelSdkResult) -> OTelSdkResult {
-        let was_lost = self.is_lost.swap(sent.is_err(), Ordering::Relaxed);
+impl<E> MonitoredExporter<E> {
+    pub(crate) fn new(exporter: E, signal: Signal) -> Self {
+        Self { exporter, signal, is_failing: AtomicBool::new(false) }
+    }
+
+    fn log_change(&self, sent: OTelSdkResult) -> OTelSdkResult {
+        let signal = self.signal.name();
+        let was_failing = self.is_failing.swap(sent.is_err(), Ordering::Relaxed);
         match &sent {
-            Err(error) if !was_lost => {
-                tracing::warn!(%error, "collector does not accept telemetry, dropping it");
+            Err(error) if !was_failing => {
+                tracing::warn!(signal, %error, "collector does not accept telemetry, dropping it");
             }
-            Ok(()) if was_lost => tracing::info!("collector accepts telemetry again"),
+            Ok(()) if was_failing => tracing::info!(signal, "collector accepts telemetry again"),
             Ok(()) | Err(_) => {}
         }
         sent
     }
 }
 
-/// An exporter whose failures are logged.
-#[derive(Debug)]
-pub(crate) struct MonitoredExporter<E> {
-    exporter: E,
-    reach: ExportStatus,
-}
-
-impl<E> MonitoredExporter<E> {
-    pub(crate) fn new(exporter: E, reach: &ExportStatus) -> Self {
-        Self { exporter, reach: reach.clone() }
-    }
-}
-
 impl<E: SpanExporter> SpanExporter for MonitoredExporter<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        self.reach.note(self.exporter.export(batch).await)
+        self.log_change(self.exporter.export(batch).await)
     }
 
     fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
@@ -61,7 +57,7 @@ impl<E: SpanExporter> SpanExporter for MonitoredExporter<E> {
 
 impl<E: LogExporter> LogExporter for MonitoredExporter<E> {
     async fn export(&self, batch: LogBatch<'_>) -> OTelSdkResult {
-        self.reach.note(self.exporter.export(batch).await)
+        self.log_change(self.exporter.export(batch).await)
     }
 
     fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
@@ -75,7 +71,7 @@ impl<E: LogExporter> LogExporter for MonitoredExporter<E> {
 
 impl<E: PushMetricExporter> PushMetricExporter for MonitoredExporter<E> {
     async fn export(&self, metrics: &ResourceMetrics) -> OTelSdkResult {
-        self.reach.note(self.exporter.export(metrics).await)
+        self.log_change(self.exporter.export(metrics).await)
     }
 
     fn force_flush(&self) -> OTelSdkResult {
@@ -88,5 +84,30 @@ impl<E: PushMetricExporter> PushMetricExporter for MonitoredExporter<E> {
 
     fn temporality(&self) -> Temporality {
         self.exporter.temporality()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use opentelemetry_sdk::error::OTelSdkError;
+
+    use super::*;
+
+    #[test]
+    fn a_collector_that_accepts_only_traces_causes_one_warning() {
+        let traces = MonitoredExporter::new((), Signal::Traces);
+        let metrics = MonitoredExporter::new((), Signal::Metrics);
+        let (reader, writer) = std::io::pipe().unwrap();
+        let log = tracing_subscriber::fmt().json().with_writer(move || writer.try_clone().unwrap());
+        tracing::subscriber::with_default(log.finish(), || {
+            for _ in 0..3 {
+                let rejected = OTelSdkError::InternalFailure("unimplemented".into());
+                metrics.log_change(Err(rejected)).unwrap_err();
+                traces.log_change(Ok(())).unwrap();
+            }
+        });
+        let lines = std::io::read_to_string(reader).unwrap();
+        assert_eq!(lines.lines().count(), 1, "{lines}");
+        assert!(lines.contains(r#""signal":"metrics""#), "{lines}");
     }
 }

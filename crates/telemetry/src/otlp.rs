@@ -17,7 +17,7 @@ use opentelemetry_sdk::trace::SdkTracerProvider;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-use crate::export_status::{ExportStatus, MonitoredExporter};
+use crate::export_status::MonitoredExporter;
 
 /// How long shutdown waits for the last telemetry to be sent. The docs promise two seconds in
 /// total.
@@ -83,7 +83,6 @@ pub(crate) fn resource(service: &str, instance: &str) -> Resource {
 #[derive(Debug)]
 pub(crate) struct Exporters {
     collector: Collector,
-    reach: ExportStatus,
     runtime: Option<Runtime>,
 }
 
@@ -95,7 +94,7 @@ impl Exporters {
             .enable_all()
             .build()
             .context("start the runtime for telemetry")?;
-        Ok(Self { collector, reach: ExportStatus::default(), runtime: Some(runtime) })
+        Ok(Self { collector, runtime: Some(runtime) })
     }
 
     /// Builds a gRPC exporter with TLS settings, because by default the library trusts no CA. The
@@ -128,6 +127,7 @@ impl Exporters {
     /// Runs `build` inside the exporters' runtime.
     fn build<T, E>(
         &self,
+        signal: Signal,
         build: impl FnOnce() -> Result<T, E>,
     ) -> anyhow::Result<MonitoredExporter<T>>
     where
@@ -135,7 +135,7 @@ impl Exporters {
     {
         let _entered = self.runtime.as_ref().map(Runtime::enter);
         let exporter = build().context("prepare sending telemetry to the collector")?;
-        Ok(MonitoredExporter::new(exporter, &self.reach))
+        Ok(MonitoredExporter::new(exporter, signal))
     }
 
     pub(crate) fn metrics(
@@ -143,7 +143,7 @@ impl Exporters {
         protocol: Protocol,
     ) -> anyhow::Result<PeriodicReader<MonitoredExporter<MetricExporter>>> {
         let builder = MetricExporter::builder;
-        let exporter = self.build(|| match protocol {
+        let exporter = self.build(Signal::Metrics, || match protocol {
             Protocol::Grpc => self.over_grpc(|| builder().with_tonic(), |grpc| grpc.build()),
             Protocol::Http => self.over_http(builder().with_http(), Signal::Metrics).build(),
         })?;
@@ -156,7 +156,7 @@ impl Exporters {
         resource: Resource,
     ) -> anyhow::Result<SdkTracerProvider> {
         let builder = SpanExporter::builder;
-        let exporter = self.build(|| match protocol {
+        let exporter = self.build(Signal::Traces, || match protocol {
             Protocol::Grpc => self.over_grpc(|| builder().with_tonic(), |grpc| grpc.build()),
             Protocol::Http => self.over_http(builder().with_http(), Signal::Traces).build(),
         })?;
@@ -170,7 +170,7 @@ impl Exporters {
         resource: Resource,
     ) -> anyhow::Result<SdkLoggerProvider> {
         let builder = LogExporter::builder;
-        let exporter = self.build(|| match protocol {
+        let exporter = self.build(Signal::Logs, || match protocol {
             Protocol::Grpc => self.over_grpc(|| builder().with_tonic(), |grpc| grpc.build()),
             Protocol::Http => self.over_http(builder().with_http(), Signal::Logs).build(),
         })?;
