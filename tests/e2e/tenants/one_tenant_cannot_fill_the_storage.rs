@@ -15,9 +15,7 @@ async fn one_tenant_cannot_fill_the_storage() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
         .tenant("other")
         .storing_at_most(ByteSize(STORE))
-        .allowing(
-            "tenant has over a quarter of the storage, refusing its mail while that is half full",
-        )
+        .allowing("tenant is over its share of the storage, rejecting its mail")
         .configured(|config| config.nats.event_bytes = "2MiB".into());
     let cluster = setup.start_with(0).await?;
     let greedy = cluster.api(0)?;

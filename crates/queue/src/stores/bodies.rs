@@ -11,6 +11,7 @@
 mod ended_jobs;
 mod share;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -174,17 +175,34 @@ impl SharedBodies {
         self.stream.purge().filter(filter).await.map(drop).map_err(QueueError::from_request)
     }
 
-    /// The size of all bodies of `tenant`, according to the stream's leader.
-    pub async fn bytes_of(&self, tenant: &Tenant) -> Result<u64, QueueError> {
-        let first_parts = part_subject(&format!("*.{tenant}.*.*"), 0);
+    /// The total size of each tenant's bodies, by the tenant's name.
+    pub async fn bytes_by_tenant(&self) -> Result<HashMap<String, u64>, QueueError> {
+        self.sum_sizes("*").await
+    }
+
+    async fn bytes_of(&self, tenant: &Tenant) -> Result<u64, QueueError> {
+        Ok(self.sum_sizes(tenant.as_str()).await?.into_values().sum())
+    }
+
+    /// Adds up the bodies that the stream's leader lists, by tenant. `tenants` is a name or `*`.
+    async fn sum_sizes(&self, tenants: &str) -> Result<HashMap<String, u64>, QueueError> {
+        let first_parts = part_subject(&format!("*.{tenants}.*.*"), 0);
         let subjects = self.stream.info_with_subjects(first_parts).await;
         let subjects = subjects.map_err(QueueError::from_request)?;
-        let sum = subjects.try_fold(0, |sum, (subject, _)| {
-            let size = subject.strip_suffix(".part.0").and_then(size_in);
-            std::future::ready(Ok(sum + size.unwrap_or_default() as u64))
+        let sums = subjects.try_fold(HashMap::<String, u64>::new(), |mut sums, (subject, _)| {
+            if let Some((tenant, size)) = tenant_and_size(&subject) {
+                *sums.entry(tenant.to_owned()).or_default() += size as u64;
+            }
+            std::future::ready(Ok(sums))
         });
-        sum.await.map_err(QueueError::from_request)
+        sums.await.map_err(QueueError::from_request)
     }
+}
+
+/// The tenant and the size of a body, from the subject of its first part.
+fn tenant_and_size(subject: &str) -> Option<(&str, usize)> {
+    let name = subject.strip_prefix("body.")?.strip_suffix(".part.0")?;
+    Some((name.split('.').nth(1)?, size_in(name)?))
 }
 
 fn part_subject(name: &str, number: usize) -> String {
@@ -194,4 +212,16 @@ fn part_subject(name: &str, number: usize) -> String {
 /// The size of the body with this name.
 fn size_in(name: &str) -> Option<usize> {
     name.rsplit('.').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_subject_of_a_first_part_has_the_tenant_and_the_size() {
+        let name = "20818.acme.01abc.300000";
+        assert_eq!(tenant_and_size(&part_subject(name, 0)), Some(("acme", 300_000)));
+        assert_eq!(tenant_and_size(&part_subject(name, 1)), None);
+    }
 }

@@ -1,4 +1,7 @@
-//! Keeps one tenant's queued mail from filling the shared storage (ADR 74).
+//! Keeps tenants with much queued mail from filling the shared storage (ADR 74).
+//!
+//! A tenant may use as much storage as is still free below the limit at which ingest rejects everybody's mail. So each
+//! tenant leaves room for the next one.
 //!
 //! nats-server does not report usage per tenant, so a job counter estimates it, but only while the storage is
 //! filling up.
@@ -16,21 +19,18 @@ use records::Directory;
 use tokio::time::Instant;
 
 use super::CHECK_INTERVAL;
+use crate::problems::{MAX_STORAGE_USAGE, MAX_USAGE_FOR_BULK};
 
-/// A tenant is large if its waiting mail takes more than this share of the storage.
-const SHARE: f64 = 0.25;
-/// The shared bodies of a tenant are added only if its jobs take this share. They have a limit of their own.
-const NOTABLE_SHARE: f64 = 0.01;
+/// A tenant is large if its waiting mail takes this share of the storage. Smaller ones are not limited.
+const LARGE_SHARE: f64 = 0.01;
+/// The most storage that a tenant must leave free. Events may then still grow by a quarter of the storage.
+const MAX_RESERVE: f64 = 0.25;
 /// The storage usage, from 0 to 1, above which usage per tenant is measured.
 const COUNTED_FROM: f64 = 0.4;
-/// The storage usage above which a large tenant's mail is rejected, for each class. Events may then still grow by a
-/// quarter of the storage.
-const BULK_REFUSED_FROM: f64 = 0.5;
-const ALL_REFUSED_FROM: f64 = 0.55;
 /// The pause between two measurements is at least this many times the duration of the last one.
 const PAUSE_FACTOR: u32 = 10;
 
-/// The tenants that exceed their share of a filling storage; cheap to clone.
+/// The tenants that use much of a filling storage; cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LargeTenants(Arc<RwLock<LargeTenantsState>>);
 
@@ -39,7 +39,21 @@ struct LargeTenantsState {
     usage: f64,
     /// The size of the storage in bytes.
     storage: Option<u64>,
-    large: HashSet<Tenant>,
+    /// The share of the storage that each large tenant uses, from 0 to 1.
+    shares: HashMap<Tenant, f64>,
+    /// The tenants that were over their limit at the last count. Each is logged once.
+    logged: HashSet<Tenant>,
+}
+
+impl LargeTenantsState {
+    fn is_over_limit(&self, tenant: &Tenant, class: Class) -> bool {
+        let max_usage = match class {
+            Class::Transactional => MAX_STORAGE_USAGE,
+            Class::Bulk => MAX_USAGE_FOR_BULK,
+        };
+        let free = max_usage - self.usage;
+        self.shares.get(tenant).is_some_and(|share| share.min(MAX_RESERVE) >= free)
+    }
 }
 
 /// Some waiting jobs of one tenant.
@@ -52,12 +66,7 @@ struct StoredJobs {
 impl LargeTenants {
     /// Rejects the mail of a large tenant if the remaining storage is reserved for other tenants.
     pub(crate) fn check(&self, tenant: &Tenant, class: Class) -> Result<(), Refusal> {
-        let max_usage = match class {
-            Class::Transactional => ALL_REFUSED_FROM,
-            Class::Bulk => BULK_REFUSED_FROM,
-        };
-        let known = self.0.read();
-        if known.usage < max_usage || !known.large.contains(tenant) {
+        if !self.0.read().is_over_limit(tenant, class) {
             return Ok(());
         }
         let problem = "your queued messages fill your share of the storage, and nothing was queued; try again after \
@@ -86,14 +95,14 @@ impl LargeTenants {
                 Some(storage) => {
                     let job_counter =
                         job_counter.get_or_insert_with(|| queue.job_counter(summarize));
-                    match find_large(job_counter, &bodies, storage).await {
-                        Ok(large) => self.set_large(large),
+                    match measure_shares(job_counter, &bodies, storage).await {
+                        Ok(shares) => self.set_shares(shares),
                         Err(error) => tracing::debug!(%error, "storage of tenants not counted"),
                     }
                 }
                 None => {
                     job_counter = None;
-                    self.set_large(HashSet::new());
+                    self.set_shares(HashMap::new());
                 }
             }
             tokio::time::sleep(CHECK_INTERVAL.max(began.elapsed() * PAUSE_FACTOR)).await;
@@ -106,12 +115,15 @@ impl LargeTenants {
         known.storage.filter(|_| known.usage >= COUNTED_FROM)
     }
 
-    fn set_large(&self, large: HashSet<Tenant>) {
+    fn set_shares(&self, shares: HashMap<Tenant, f64>) {
         let mut known = self.0.write();
-        for tenant in large.difference(&known.large) {
-            tracing::warn!(%tenant, "tenant has over a quarter of the storage, refusing its mail while that is half full");
+        known.shares = shares;
+        let mut over_limit: HashSet<Tenant> = known.shares.keys().cloned().collect();
+        over_limit.retain(|tenant| known.is_over_limit(tenant, Class::Bulk));
+        for tenant in over_limit.difference(&known.logged) {
+            tracing::warn!(%tenant, "tenant is over its share of the storage, rejecting its mail");
         }
-        known.large = large;
+        known.logged = over_limit;
     }
 }
 
@@ -123,32 +135,20 @@ fn has_several(directory: &Directory<DirectoryRecord>, configured: &[Tenant]) ->
     keys.len() > 1
 }
 
-async fn find_large(
+/// The share of the `storage` that the jobs and shared bodies of each large tenant take.
+async fn measure_shares(
     job_counter: &mut JobCounter<StoredJobs>,
     bodies: &SharedBodies,
     storage: u64,
-) -> Result<HashSet<Tenant>, QueueError> {
+) -> Result<HashMap<Tenant, f64>, QueueError> {
     job_counter.count(Scope::Unpulled).await?;
-    let mut large = HashSet::new();
-    for (tenant, in_jobs) in significant_shares(job_counter, storage) {
-        if in_jobs > SHARE
-            || in_jobs + bodies.bytes_of(&tenant).await? as f64 / storage as f64 > SHARE
-        {
-            large.insert(tenant);
-        }
-    }
-    Ok(large)
-}
-
-/// The share of the `storage` that each tenant's jobs take, unless it is tiny.
-fn significant_shares(job_counter: &JobCounter<StoredJobs>, storage: u64) -> Vec<(Tenant, f64)> {
-    let mut shares: HashMap<&str, f64> = HashMap::new();
+    let mut bytes = bodies.bytes_by_tenant().await?;
     for (stored, _, weight) in job_counter.groups() {
-        *shares.entry(stored.tenant.as_str()).or_default() +=
-            stored.bytes as f64 * weight / storage as f64;
+        *bytes.entry(stored.tenant.clone()).or_default() += (stored.bytes as f64 * weight) as u64;
     }
-    let notable = shares.into_iter().filter(|(_, share)| *share >= NOTABLE_SHARE);
-    notable.filter_map(|(name, share)| Some((name.parse::<Tenant>().ok()?, share))).collect()
+    let shares = bytes.into_iter().map(|(name, bytes)| (name, bytes as f64 / storage as f64));
+    let large = shares.filter(|(_, share)| *share >= LARGE_SHARE);
+    Ok(large.filter_map(|(name, share)| Some((name.parse::<Tenant>().ok()?, share))).collect())
 }
 
 /// Adds up the encoded jobs of one message for each tenant.
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn the_second_half_of_the_storage_is_kept_for_the_others() {
         let tenants = LargeTenants::default();
-        tenants.set_large(HashSet::from([tenant("large")]));
+        tenants.set_shares(HashMap::from([(tenant("large"), 0.4)]));
         let accepted = |name: &str, fullness: f64| {
             tenants.set_storage(&ClusterStatus { fullness, ..ClusterStatus::default() });
             Class::ALL.map(|class| tenants.check(&tenant(name), class).is_ok())
@@ -183,6 +183,24 @@ mod tests {
         assert_eq!(accepted("large", 0.51), [true, false]);
         assert_eq!(accepted("large", 0.56), [false, false]);
         assert_eq!(accepted("small", 0.74), [true, true]);
+    }
+
+    #[test]
+    fn each_tenant_leaves_room_for_the_next() {
+        const STEP: f64 = 0.001;
+        let tenants = LargeTenants::default();
+        let mut shares: HashMap<Tenant, f64> = HashMap::new();
+        let mut fullness = 0.0;
+        for name in ["a", "b", "c", "d", "e"].map(tenant) {
+            while fullness < 1.0 && tenants.check(&name, Class::Transactional).is_ok() {
+                fullness += STEP;
+                *shares.entry(name.clone()).or_default() += STEP;
+                tenants.set_storage(&ClusterStatus { fullness, ..ClusterStatus::default() });
+                tenants.set_shares(shares.clone());
+            }
+            assert!(shares[&name] > LARGE_SHARE, "{name} has found no room");
+            assert!(fullness < MAX_STORAGE_USAGE, "{name} has filled the storage");
+        }
     }
 
     #[test]
