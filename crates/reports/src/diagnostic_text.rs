@@ -9,7 +9,7 @@ const MAX_DIAGNOSTIC_BYTES: usize = 2000;
 
 /// The texts about `address`, most specific first: a quoted SMTP reply if there is one, then the
 /// text next to the address, then the whole text.
-pub(crate) fn about(address: &str, text: &str) -> Vec<String> {
+pub(crate) fn texts_about(address: &str, text: &str) -> Vec<String> {
     let (section, listed) = section(address, text);
     let paragraph = paragraph(section);
     let reply = |text: &str| reply_in(text).map(|start| self::paragraph(&text[start..]).to_owned());

@@ -3,7 +3,7 @@
 //! Each server and each version has its own template. The parser uses what they have in common: the sender, a phrase
 //! that reports a failure, and an address before the text about it.
 
-use crate::diagnostic_text::about;
+use crate::diagnostic_text::texts_about;
 use crate::mentions::{listed, named};
 use crate::parts::Parts;
 use crate::recipient::{reply_in, status};
@@ -36,7 +36,7 @@ pub(crate) fn read(parts: &Parts) -> Option<Kind> {
     }
     let outcomes = Outcomes::parse(&text);
     let recipients = named.into_iter().map(|address| {
-        let said = about(&address, &parts.text);
+        let said = texts_about(&address, &parts.text);
         let action = outcomes.of(&address, &text);
         Recipient {
             action,

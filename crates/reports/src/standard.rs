@@ -2,7 +2,7 @@
 
 use model::EnhancedCode;
 
-use crate::diagnostic_text::about;
+use crate::diagnostic_text::texts_about;
 use crate::fields::{FieldGroup, groups, strip_type};
 use crate::parts::Parts;
 use crate::recipient::{MAX_RECIPIENTS, status};
@@ -47,7 +47,7 @@ fn recipient(group: &FieldGroup, parts: &Parts) -> Option<Recipient> {
     let comment = reported.and_then(|status| status.split_once('('));
     said.extend(comment.map(|(_, comment)| comment.trim_end_matches(')').to_owned()));
     let status = status(&said, code, Some(action));
-    said.extend(about(&address, &parts.text));
+    said.extend(texts_about(&address, &parts.text));
     said.extend(group.get("diagnostic-code").and_then(exit_code));
     Some(Recipient {
         action,

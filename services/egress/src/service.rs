@@ -30,7 +30,7 @@ pub struct Egress {
 struct Proxy {
     access: Access,
     free_connections: Arc<Semaphore>,
-    tally: EgressMetrics,
+    metrics: EgressMetrics,
 }
 
 impl Egress {
@@ -49,7 +49,7 @@ impl Egress {
         metrics.observe(&OPEN_CONNECTIONS, move |open| {
             open.set((max - free.available_permits()) as f64, &[]);
         });
-        let proxy = Proxy { access, free_connections, tally: EgressMetrics::new(metrics) };
+        let proxy = Proxy { access, free_connections, metrics: EgressMetrics::new(metrics) };
         Ok(Self { listener, proxy: Arc::new(proxy), drain_deadline: config.drain_deadline })
     }
 
@@ -88,7 +88,7 @@ impl Proxy {
                 Ok(permit) => {
                     tasks.spawn("tunnel", Arc::clone(&self).serve(stream, client, permit));
                 }
-                Err(refusal) => self.tally.refused(client, refusal),
+                Err(refusal) => self.metrics.refused(client, refusal),
             }
         }
     }
@@ -108,9 +108,9 @@ impl Proxy {
     ) {
         let tunnel = match Tunnel::open(stream, &self.access).await {
             Ok(tunnel) => tunnel,
-            Err(refusal) => return self.tally.refused(client, refusal),
+            Err(refusal) => return self.metrics.refused(client, refusal),
         };
-        self.tally.connected();
+        self.metrics.connected();
         if let Err(error) = tunnel.carry().await {
             tracing::debug!(%client, %error, "tunnel aborted");
         }

@@ -25,13 +25,13 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) async fn start(
     log: MessageLog,
     forgotten: ErasureFilter,
-    tally: Arc<LogMetrics>,
+    metrics: Arc<LogMetrics>,
     deps: &Deps,
     tasks: &Tasks,
 ) -> Result<(), QueueError> {
     tasks.keep("expire content", expire(log.clone(), Arc::clone(&deps.clock)));
     let stream = deps.queue.open_contents().await?;
-    tasks.keep("write content", ContentWriter { stream, log, forgotten, tally }.run());
+    tasks.keep("write content", ContentWriter { stream, log, forgotten, metrics }.run());
     Ok(())
 }
 
@@ -49,7 +49,7 @@ struct ContentWriter {
     stream: Contents,
     log: MessageLog,
     forgotten: ErasureFilter,
-    tally: Arc<LogMetrics>,
+    metrics: Arc<LogMetrics>,
 }
 
 impl ContentWriter {
@@ -82,7 +82,7 @@ impl ContentWriter {
             match (self.try_store(tenant, part).await, part) {
                 (Ok(()), _) => {}
                 (Err(error @ LogError::Refused(_)), [one]) => {
-                    self.tally.content_refused();
+                    self.metrics.content_refused();
                     tracing::error!(%tenant, message_id = %one.message, %error, "content of a message not kept");
                 }
                 (Err(LogError::Refused(_) | LogError::TooSlow), [_, _, ..]) => {

@@ -41,7 +41,7 @@ struct Log {
     feed: Feed,
     forgotten: ErasureFilter,
     clock: Arc<dyn Clock>,
-    tally: Arc<LogMetrics>,
+    metrics: Arc<LogMetrics>,
     fullness: SizeMonitor,
 }
 
@@ -50,12 +50,12 @@ pub(crate) fn start(
     log: MessageLog,
     feed: Feed,
     forgotten: ErasureFilter,
-    tally: Arc<LogMetrics>,
+    metrics: Arc<LogMetrics>,
     deps: &Deps,
     tasks: &Tasks,
 ) {
     let fullness = SizeMonitor::new(deps.records.problems().reporter());
-    let log = Log { log, feed, forgotten, clock: Arc::clone(&deps.clock), tally, fullness };
+    let log = Log { log, feed, forgotten, clock: Arc::clone(&deps.clock), metrics, fullness };
     tasks.keep("write the message log", log.run());
 }
 
@@ -64,15 +64,15 @@ impl Log {
         // An outage is logged once, and again when its cause changes.
         let mut last_error = String::new();
         loop {
-            let written = self.tally.written_until();
+            let written = self.metrics.written_until();
             if let Err(error) = self.write_if_leader().await {
                 let error = format!("{error:#}");
-                if error != last_error || written != self.tally.written_until() {
+                if error != last_error || written != self.metrics.written_until() {
                     tracing::warn!(error, "message log not written, trying again");
                 }
                 last_error = error;
             }
-            self.tally.stop_reporting();
+            self.metrics.stop_reporting();
             sleep(PAUSE).await;
         }
     }
@@ -81,7 +81,7 @@ impl Log {
     async fn write_if_leader(&self) -> anyhow::Result<()> {
         let writer = self.log.writer().await.context("use message_log.url")?;
         if let Some(time) = self.log.written_until().await? {
-            self.tally.advance(time);
+            self.metrics.advance(time);
         }
         let Some(mut writer) = writer else {
             self.fullness.stop_reporting();
@@ -106,7 +106,7 @@ impl Log {
             Some(_) | None => {}
         }
         if let Some(Gap { since, until }) = writer.skip_to(&position(beginning, time)).await? {
-            self.tally.gap();
+            self.metrics.gap();
             if since < beginning.stream_created_at() {
                 tracing::info!(%since, %until, "the message log continues with a new event stream, and has a gap");
             } else {
@@ -166,7 +166,7 @@ impl Log {
             let Some(size) = writer.make_room().await.context("make room")? else {
                 return Ok(());
             };
-            self.tally.checked(&size);
+            self.metrics.checked(&size);
             self.fullness.checked(&size);
             for Removed { tenant, store, bytes } in &size.removed {
                 tracing::info!(
@@ -216,11 +216,11 @@ impl Log {
         let counted_tags = |tenant: &Tenant| self.counted_tags(tenant);
         refusals.extend(writer.write(entries, position, counted_tags).await?);
         for Refusal { id, error } in refusals {
-            self.tally.gap();
+            self.metrics.gap();
             tracing::error!(event = id, %error, "event left out of the message log");
         }
-        self.tally.written(count);
-        self.tally.advance(position.time);
+        self.metrics.written(count);
+        self.metrics.advance(position.time);
         Ok(())
     }
 

@@ -183,25 +183,25 @@ pub(crate) struct WebhookMetrics {
 impl WebhookMetrics {
     /// Creates the metrics, with every counter at zero.
     pub(crate) fn new(metrics: &Metrics) -> Self {
-        let tally = Self {
+        let this = Self {
             requests: metrics.counter(&REQUESTS),
             delay: metrics.histogram(&DELAY),
             dropped: metrics.counter(&DROPPED),
             owned: Arc::default(),
         };
-        tally.requests.add(0, &["succeeded"]);
-        tally.requests.add(0, &["failed"]);
+        this.requests.add(0, &["succeeded"]);
+        this.requests.add(0, &["failed"]);
         for loss in [LossReason::Full, LossReason::Expired, LossReason::Unread] {
-            tally.dropped(loss, 0);
+            this.dropped(loss, 0);
         }
-        let owned = Arc::clone(&tally.owned);
+        let owned = Arc::clone(&this.owned);
         metrics.observe(&ENDPOINTS, move |readings| {
             for (state, label) in STATES {
                 let count = owned.lock().iter().filter(|one| one.1 == state).count();
                 readings.set(count as f64, &[label]);
             }
         });
-        let owned = Arc::clone(&tally.owned);
+        let owned = Arc::clone(&this.owned);
         let tenants = Names::first(MAX_TENANT_LABELS);
         metrics.observe(&WAITING, move |readings| {
             let owned = owned.lock();
@@ -213,7 +213,7 @@ impl WebhookMetrics {
                 readings.set(requests as f64, &[tenant]);
             }
         });
-        tally
+        this
     }
 
     /// Counts a request that was accepted `delay` after its first event.
@@ -252,7 +252,7 @@ pub(crate) struct LogMetrics {
 impl LogMetrics {
     /// Creates the metrics. Until the database reports its position, the lag counts from now.
     pub(crate) fn new(metrics: &Metrics, clock: Arc<dyn Clock>) -> Self {
-        let tally = Self {
+        let this = Self {
             written: metrics.counter(&LOG_WRITTEN),
             gaps: metrics.counter(&LOG_GAPS),
             removed: metrics.counter(&LOG_REMOVED),
@@ -260,28 +260,28 @@ impl LogMetrics {
             size: Arc::default(),
             written_until: Arc::default(),
         };
-        tally.written(0);
-        tally.gaps.add(0, &[]);
-        tally.content_refused.add(0, &[]);
+        this.written(0);
+        this.gaps.add(0, &[]);
+        this.content_refused.add(0, &[]);
         for store in ["content", "details", "counts", "audit"] {
-            tally.removed.add(0, &[store]);
+            this.removed.add(0, &[store]);
         }
         for (index, metric) in [&LOG_SIZE, &LOG_LIMIT].into_iter().enumerate() {
-            let size = Arc::clone(&tally.size);
+            let size = Arc::clone(&this.size);
             metrics.observe(metric, move |readings| {
                 if let Some(size) = *size.lock() {
                     readings.set(size[index] as f64, &[]);
                 }
             });
         }
-        let written_until = Arc::clone(&tally.written_until);
+        let written_until = Arc::clone(&this.written_until);
         let started = clock.now();
         metrics.observe(&LOG_LAG, move |readings| {
             let written_until = written_until.lock().unwrap_or(started);
             let lag = clock.now().duration_since(written_until);
             readings.set(lag.as_secs_f64().max(0.0), &[]);
         });
-        tally
+        this
     }
 
     pub(crate) fn written(&self, events: usize) {

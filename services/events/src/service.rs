@@ -63,10 +63,10 @@ async fn serve(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Result
         .await?;
     if let Some(message_log) = deps.log.clone() {
         let forgotten = ErasureFilter { erasures, directory };
-        let tally = Arc::new(LogMetrics::new(&deps.metrics, Arc::clone(&deps.clock)));
-        content::start(message_log.clone(), forgotten.clone(), Arc::clone(&tally), &deps, &tasks)
+        let metrics = Arc::new(LogMetrics::new(&deps.metrics, Arc::clone(&deps.clock)));
+        content::start(message_log.clone(), forgotten.clone(), Arc::clone(&metrics), &deps, &tasks)
             .await?;
-        log::start(message_log, feed, forgotten, tally, &deps, &tasks);
+        log::start(message_log, feed, forgotten, metrics, &deps, &tasks);
     }
     let queue = deps.queue;
     let readiness = move || {

@@ -57,7 +57,7 @@ struct Shared {
     client: Arc<ClientSettings>,
     disable_after: Duration,
     clock: Arc<dyn Clock>,
-    tally: WebhookMetrics,
+    metrics: WebhookMetrics,
     tasks: Tasks,
 }
 
@@ -103,7 +103,7 @@ pub(crate) async fn start(
         client,
         disable_after: config.disable_after,
         clock: Arc::clone(&deps.clock),
-        tally: WebhookMetrics::new(&deps.metrics),
+        metrics: WebhookMetrics::new(&deps.metrics),
         tasks: tasks.clone(),
     });
     tasks.keep_draining("queue webhooks", fan_out::run(Arc::clone(&shared)));

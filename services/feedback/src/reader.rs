@@ -56,7 +56,7 @@ pub(crate) struct Reader {
     pub(crate) tenants: Arc<Tenants>,
     pub(crate) repeats: RepeatFilter,
     pub(crate) reporters: Reporters<Records>,
-    pub(crate) tally: FeedbackMetrics,
+    pub(crate) metrics: FeedbackMetrics,
     pub(crate) history: History,
     pub(crate) log: Option<MessageLog>,
     pub(crate) events: EventRecorder,
@@ -133,7 +133,7 @@ impl Reader {
             },
             ReportAction::Nothing(why) => {
                 tracing::debug!(report = report.id, why, "report causes no event");
-                self.tally.nothing();
+                self.metrics.nothing();
                 Ok(())
             }
             ReportAction::Unread(why) => self.store_unread(report, why).await,
@@ -152,7 +152,7 @@ impl Reader {
         let received_at = received_at.unwrap_or_default();
         let novelty = self.repeats.claim(&found, &report.id, received_at).await;
         if novelty == Occurrence::Repeat {
-            self.tally.repeated();
+            self.metrics.repeated();
             return Ok(());
         }
         let known = self.look_up(&tenant, found.token.job(), received_at).await;
@@ -168,8 +168,8 @@ impl Reader {
         stored.await.map_err(|_| QueueError::NotKnown)?;
         // Count only now, because a report whose event was not stored is read again.
         match novelty {
-            Occurrence::First => self.tally.event(&tenant, kind),
-            Occurrence::Update | Occurrence::Repeat => self.tally.repeated(),
+            Occurrence::First => self.metrics.event(&tenant, kind),
+            Occurrence::Update | Occurrence::Repeat => self.metrics.repeated(),
         }
         trace::record(&self.traces, &event, self.clock.now());
         Ok(())
@@ -231,7 +231,7 @@ impl Reader {
         let kept = kept.encode_to_vec().into();
         self.reports.keep_unread(&mail, client, kept).await?;
         tracing::info!(report = id, why, "report kept unread, for an operator to review");
-        self.tally.unread();
+        self.metrics.unread();
         Ok(())
     }
 }

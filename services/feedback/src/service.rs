@@ -275,7 +275,7 @@ fn reader(
             dns: Records::new(deps.dns_servers.clone()).context("prepare DNS")?,
         },
         tenants,
-        tally: FeedbackMetrics::new(&deps.metrics),
+        metrics: FeedbackMetrics::new(&deps.metrics),
         history: deps.history.clone(),
         log: deps.log.clone(),
         events,

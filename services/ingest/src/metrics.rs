@@ -146,7 +146,7 @@ impl Submission {
 impl IngestMetrics {
     /// Creates the instruments, with every series at zero.
     pub(crate) fn new(metrics: &Metrics) -> Self {
-        let tally = Self {
+        let this = Self {
             recipients: metrics.counter(&RECIPIENTS),
             refusals: metrics.counter(&REFUSALS),
             tenant_recipients: metrics.counter(&TENANT_RECIPIENTS),
@@ -155,13 +155,13 @@ impl IngestMetrics {
         };
         for class in Class::ALL {
             for outcome in ["accepted", "repeated", "suppressed", "refused"] {
-                tally.recipients.add(0, &[class.as_str(), outcome]);
+                this.recipients.add(0, &[class.as_str(), outcome]);
             }
         }
         for reason in REASONS {
-            tally.refusals.add(0, &[reason.name()]);
+            this.refusals.add(0, &[reason.name()]);
         }
-        tally
+        this
     }
 
     /// Starts measuring a submission.

@@ -1,7 +1,7 @@
 //! The configuration of mailsim.
 
+mod fault_rule;
 mod hidden;
-mod manner;
 mod provider;
 
 use std::collections::HashSet;
@@ -14,9 +14,9 @@ use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use fault_rule::from_recipient_name;
+pub use fault_rule::{FaultPoint, FaultRule, FaultRuleError, Frequency};
 pub use hidden::{HiddenLimit, HiddenWindow, RawHiddenLimit};
-pub(crate) use manner::from_recipient_name;
-pub use manner::{FaultPoint, FaultRule, FaultRuleError, Frequency};
 pub use provider::{
     DownWindow, HostAnswer, Mx, Policy, Provider, RawDownWindow, RawMx, RawProvider,
     RawSessionLimits, SessionBehaviour, SessionLimits, Tls, UnauthenticatedBulk,

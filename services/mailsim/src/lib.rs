@@ -53,4 +53,4 @@ mod world;
 pub use config::{Config, RawConfig};
 pub use mx_host::counters::Counts;
 pub use session::misbehave::InjectedFault;
-pub use sim::{Mailsim, Tally};
+pub use sim::{Mailsim, ProviderCounters};

@@ -194,7 +194,7 @@ async fn run_session(
     tasks: Tasks,
     phase: Shutdown,
 ) {
-    match mx_host.manners.at_connect() {
+    match mx_host.injector.at_connect() {
         None => {}
         Some(InjectedFault::Hang) => return phase.requested().await,
         // With zero linger, the peer sees a reset.

@@ -29,7 +29,7 @@ use crate::authentication::Authenticator;
 use crate::config::{Config, Mx, Policy, Provider, UnauthenticatedBulk};
 use crate::ledger::Ledger;
 use crate::returns::OutgoingReport;
-use crate::session::manners::FaultInjector;
+use crate::session::fault_injector::FaultInjector;
 use crate::tls::CertificateAuthority;
 use crate::world::Domains;
 
@@ -41,7 +41,7 @@ pub(crate) struct MxHost {
     pub(crate) counters: Arc<Counters>,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) manners: FaultInjector,
+    pub(crate) injector: FaultInjector,
     pub(crate) record: Option<PathBuf>,
     pub(crate) authenticator: Arc<Authenticator>,
     returns: UnboundedSender<OutgoingReport>,
@@ -92,7 +92,7 @@ impl MxHost {
             record: config.record.clone(),
             authenticator,
             returns,
-            manners: FaultInjector::new(&conduct.habits),
+            injector: FaultInjector::new(&conduct.fault_rules),
             greylist: config.greylist,
             domains: Domains::of(slice::from_ref(provider)),
             clients: ClientLimits::default(),

@@ -1,7 +1,7 @@
 //! One client's session: replies to each command, and writes each decision to the ledger.
 
 pub(crate) mod distance;
-pub(crate) mod manners;
+pub(crate) mod fault_injector;
 pub(crate) mod misbehave;
 mod recorder;
 
@@ -98,15 +98,15 @@ impl Session {
     fn choose(&mut self, stage: Stage) -> Option<InjectedFault> {
         let asked = self.asked.iter().find(|(at, _)| *at == stage);
         let chosen = match asked {
-            Some((_, manner)) => Some(manner.clone()),
-            None => self.mx_host.manners.at(stage),
+            Some((_, fault)) => Some(fault.clone()),
+            None => self.mx_host.injector.at(stage),
         };
         self.chosen = Some((stage, chosen.clone()));
         chosen
     }
 
     /// The fault for `stage`, if any. Uses the recorded choice if there is one.
-    fn manner(&mut self, stage: Stage) -> Option<InjectedFault> {
+    fn fault(&mut self, stage: Stage) -> Option<InjectedFault> {
         match self.chosen.take() {
             Some((at, chosen)) if at == stage => chosen,
             Some(_) | None => {
@@ -356,8 +356,8 @@ impl Handler for Session {
     }
 
     async fn take_over(&mut self, stage: Stage, link: &mut impl Link) -> Result<HookResult, Stop> {
-        match self.manner(stage) {
-            Some(manner) => manner.show(stage, link).await,
+        match self.fault(stage) {
+            Some(fault) => fault.show(stage, link).await,
             None => Ok(HookResult::Unchanged),
         }
     }

@@ -38,15 +38,15 @@ pub struct Mailsim {
     mx_port: u16,
     dns: Server<Zone>,
     mx_hosts: Vec<(Listener, Arc<MxHost>)>,
-    tally: Tally,
+    provider_counters: ProviderCounters,
     report_sender: ReportSender,
 }
 
 /// The counters of all providers. Readable during and after the run.
 #[derive(Debug, Clone)]
-pub struct Tally(Arc<BTreeMap<String, Arc<Counters>>>);
+pub struct ProviderCounters(Arc<BTreeMap<String, Arc<Counters>>>);
 
-impl Tally {
+impl ProviderCounters {
     /// The counters of the provider `name`. None: there is no such provider, or it accepts no mail.
     pub fn of(&self, name: &str) -> Option<Counts> {
         self.0.get(name).map(|counters| counters.read())
@@ -97,13 +97,13 @@ impl Mailsim {
             let name = mx_host.provider.name.clone();
             (name, Arc::clone(&mx_host.counters))
         };
-        let tally = Tally(Arc::new(found.iter().map(counters).collect()));
+        let provider_counters = ProviderCounters(Arc::new(found.iter().map(counters).collect()));
         Ok(Self {
             dns_addr,
             mx_port,
             dns,
             mx_hosts: listeners.into_iter().zip(found).collect(),
-            tally,
+            provider_counters,
             report_sender,
         })
     }
@@ -119,8 +119,8 @@ impl Mailsim {
     }
 
     /// The providers' counters.
-    pub fn tally(&self) -> Tally {
-        self.tally.clone()
+    pub fn provider_counters(&self) -> ProviderCounters {
+        self.provider_counters.clone()
     }
 
     /// Simulates the providers until shutdown. Then lets sessions finish their current message.

@@ -165,15 +165,15 @@ impl History {
     /// The sums of the reports that have arrived in the last `days` days, including today.
     pub fn summary(&self, days: u32, now: Timestamp) -> Summary {
         let first = day_of(now) - i64::from(days) + 1;
-        let mut tally = SummaryBuilder::default();
+        let mut builder = SummaryBuilder::default();
         let mut days_with_reports = 0;
         for (_, day) in self.days.range(first..) {
-            tally.add(day);
+            builder.add(day);
             days_with_reports += usize::from(day.has_authenticated_reports());
         }
-        tally.trim(MAX_NAMES);
+        builder.trim(MAX_NAMES);
         let unread = self.unread.iter().filter(|unread| day_of(unread.at) >= first);
-        tally.into_summary(
+        builder.into_summary(
             days_with_reports,
             self.policy.0.clone(),
             self.last_report_at,

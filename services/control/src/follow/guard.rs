@@ -8,9 +8,9 @@
 //! tenants' records.
 
 mod counted;
+mod counts;
 mod hold;
 mod pause;
-mod tally;
 
 use std::collections::{HashMap, HashSet};
 use std::pin::pin;
@@ -31,8 +31,8 @@ use runtime::Tasks;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::counted::{AcceptedMessage, GuardEvent, is_released, step};
+use self::counts::GuardCounts;
 use self::pause::Pauses;
-use self::tally::GuardCounts;
 
 /// The time between two reviews of the counts.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,7 +84,7 @@ struct LeaderState {
     /// The last batch that is counted.
     reached: Cursor,
     /// The tenants that have a finding, or have had mail since the last store.
-    tallies: HashMap<String, GuardCounts>,
+    by_tenant: HashMap<String, GuardCounts>,
     repeats: RepeatFilter,
     /// The tenants with recent transactional mail.
     backlogs: HashMap<String, TenantBacklogs>,
@@ -167,7 +167,7 @@ impl Guard {
             position,
             revision,
             reached,
-            tallies: HashMap::new(),
+            by_tenant: HashMap::new(),
             repeats: RepeatFilter::default(),
             backlogs: HashMap::new(),
             policies: self.policies(),
@@ -192,9 +192,9 @@ impl Guard {
                 backlogs.count(&step);
             }
             if let Some(accepted) = AcceptedMessage::of(event, now).filter(|_| !is_released)
-                && let Some(tally) = self.open(&mut lead.tallies, &event.tenant)
+                && let Some(tenant_counts) = self.open(&mut lead.by_tenant, &event.tenant)
             {
-                tally.count_accepted(&accepted, batch.cursor);
+                tenant_counts.count_accepted(&accepted, batch.cursor);
                 submitters.insert(event.tenant.as_str());
             }
             let Some(mut counted) = GuardEvent::of(event, now) else {
@@ -213,13 +213,14 @@ impl Guard {
                 let sent_at = counted.mail.sent_at;
                 lead.position.count(source, sent_at, &counted.counts);
             }
-            if let Some(tally) = self.open(&mut lead.tallies, &event.tenant) {
-                tally.count(&counted, batch.cursor);
+            if let Some(tenant_counts) = self.open(&mut lead.by_tenant, &event.tenant) {
+                tenant_counts.count(&counted, batch.cursor);
             }
         }
         lead.needs_hold = submitters.into_iter().any(|name| {
-            let tally = lead.tallies.get(name);
-            tally.is_some_and(|tally| tally.needs_hold(&lead.policies.of(name), now))
+            let tenant_counts = lead.by_tenant.get(name);
+            tenant_counts
+                .is_some_and(|tenant_counts| tenant_counts.needs_hold(&lead.policies.of(name), now))
         });
     }
 
@@ -228,17 +229,18 @@ impl Guard {
         Policies::among(records.filter_map(|(key, record)| Some((key, record.value.ok()?))))
     }
 
-    /// The tally of the tenant `name`, which is read from its record if necessary.
+    /// The counts of the tenant `name`, which are read from its record if necessary.
     fn open<'a>(
         &self,
-        tallies: &'a mut HashMap<String, GuardCounts>,
+        by_tenant: &'a mut HashMap<String, GuardCounts>,
         name: &str,
     ) -> Option<&'a mut GuardCounts> {
-        if !tallies.contains_key(name) {
-            let tally = GuardCounts::open(name.parse().ok()?, &self.records, &self.directory);
-            tallies.insert(name.to_owned(), tally);
+        if !by_tenant.contains_key(name) {
+            let tenant_counts =
+                GuardCounts::open(name.parse().ok()?, &self.records, &self.directory);
+            by_tenant.insert(name.to_owned(), tenant_counts);
         }
-        tallies.get_mut(name)
+        by_tenant.get_mut(name)
     }
 
     /// Evaluates the counts, and acts on new findings.
@@ -246,22 +248,23 @@ impl Guard {
         lead.policies = self.policies();
         lead.needs_hold = false;
         let policies = &lead.policies;
-        lead.tallies.retain(|_, tally| !tally.is_of_removed_tenant(&self.directory));
-        for (name, tally) in &mut lead.tallies {
+        lead.by_tenant
+            .retain(|_, tenant_counts| !tenant_counts.is_of_removed_tenant(&self.directory));
+        for (name, tenant_counts) in &mut lead.by_tenant {
             let now = self.clock.now();
-            let new =
-                tally.review(&policies.of(name), now, |mail| self.pauses.is_suspended(mail, now));
+            let new = tenant_counts
+                .review(&policies.of(name), now, |mail| self.pauses.is_suspended(mail, now));
             if new.is_empty() {
                 continue;
             }
             // Store first: a process that is no longer the leader fails here, and one that is killed leaves the work to
             // the next.
-            tally.store(&self.records, lead.reached).await?;
+            tenant_counts.store(&self.records, lead.reached).await?;
             for (mail, finding) in &new {
                 self.pauses.execute_action(mail, finding).await?;
             }
-            tally.mark_applied();
-            tally.store(&self.records, lead.reached).await?;
+            tenant_counts.mark_applied();
+            tenant_counts.store(&self.records, lead.reached).await?;
         }
         for (name, backlogs) in &mut lead.backlogs {
             let now = self.clock.now();
@@ -276,18 +279,18 @@ impl Guard {
     /// Stores the tenants' records, and then the position.
     async fn store(&self, lead: &mut LeaderState) -> Result<(), ChangeError> {
         let mut storing = Vec::new();
-        for tally in lead.tallies.values_mut() {
-            storing.push(tally.store(&self.records, lead.reached));
+        for tenant_counts in lead.by_tenant.values_mut() {
+            storing.push(tenant_counts.store(&self.records, lead.reached));
         }
         stream::iter(storing).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
-        lead.tallies.retain(|_, tally| tally.has_findings());
+        lead.by_tenant.retain(|_, tenant_counts| tenant_counts.has_findings());
         lead.position.cursor = lead.reached.to_string();
         let record = GuardRecord::Position(lead.position.clone());
         lead.revision = Some(self.records.put(POSITION_KEY, &record, lead.revision).await?);
         Ok(())
     }
 
-    /// Opens the tallies that have findings, and drops the results of tenants that no longer send.
+    /// Loads the counts of tenants that have findings, and drops the results of tenants that no longer send.
     fn sweep(&self, lead: &mut LeaderState) {
         for (key, record) in self.records.list(RESULTS_PREFIX) {
             let name = key.trim_start_matches(RESULTS_PREFIX);
@@ -296,13 +299,13 @@ impl Guard {
                 continue;
             };
             if !results.findings(&tenant).is_empty() {
-                self.open(&mut lead.tallies, name);
+                self.open(&mut lead.by_tenant, name);
             } else if results.is_over(self.clock.now())
                 && *results != results.without_results()
-                && !lead.tallies.contains_key(name)
-                && let Some(tally) = self.open(&mut lead.tallies, name)
+                && !lead.by_tenant.contains_key(name)
+                && let Some(tenant_counts) = self.open(&mut lead.by_tenant, name)
             {
-                tally.drop_results();
+                tenant_counts.drop_results();
             }
         }
     }

@@ -47,7 +47,7 @@ struct WarmUpCounts {
 }
 
 /// By the name of the source.
-type Tallies = HashMap<String, WarmUpCounts>;
+type CountsBySource = HashMap<String, WarmUpCounts>;
 
 impl Counter {
     /// Runs forever, and counts while this process leads.
@@ -65,46 +65,46 @@ impl Counter {
     }
 
     async fn round(&self) -> anyhow::Result<()> {
-        let mut tallies = self.load();
-        let Some(from) = tallies.values().map(|tally| tally.from).min() else {
+        let mut by_source = self.load();
+        let Some(from) = by_source.values().map(|source_counts| source_counts.from).min() else {
             return Ok(());
         };
         let now = self.clock.now();
         let end = self.feed.stream().end().await.context("find the last event")?;
-        let reached = self.count(&mut tallies, from, end).await?;
-        for (source, mut tally) in tallies {
-            tally.warm_up.cursor = reached.max(tally.from).to_string();
+        let reached = self.count(&mut by_source, from, end).await?;
+        for (source, mut source_counts) in by_source {
+            source_counts.warm_up.cursor = reached.max(source_counts.from).to_string();
             if reached >= end {
                 let today = Day::of(now.checked_sub(DAY_GRACE)?);
-                tally.changes.extend(tally.warm_up.begin(today));
+                source_counts.changes.extend(source_counts.warm_up.begin(today));
             }
-            self.store(&source, &tally, now).await?;
+            self.store(&source, &source_counts, now).await?;
         }
         Ok(())
     }
 
     /// The warm-ups that this build can read.
-    fn load(&self) -> Tallies {
+    fn load(&self) -> CountsBySource {
         let records = self.warm_ups.list("").into_iter();
-        let tallies = records.filter_map(|(source, record)| {
+        let by_source = records.filter_map(|(source, record)| {
             let stored = record.value.ok()?;
-            let tally = WarmUpCounts {
+            let source_counts = WarmUpCounts {
                 revision: record.revision,
                 from: stored.cursor.parse().ok()?,
                 warm_up: WarmUp::clone(&stored),
                 stored,
                 changes: Vec::new(),
             };
-            Some((source, tally))
+            Some((source, source_counts))
         });
-        tallies.collect()
+        by_source.collect()
     }
 
     /// Counts the events after `from`, until `end` or until the round's time is up. Returns the position that it
     /// reached.
     async fn count(
         &self,
-        tallies: &mut Tallies,
+        by_source: &mut CountsBySource,
         from: Cursor,
         end: Cursor,
     ) -> anyhow::Result<Cursor> {
@@ -119,7 +119,7 @@ impl Counter {
         let mut reached = from;
         while let Some(batch) = batches.try_next().await.context("read events")? {
             reached = batch.cursor;
-            count_batch(tallies, &batch, &plan, self.clock.now());
+            count_batch(by_source, &batch, &plan, self.clock.now());
             if Instant::now() >= deadline {
                 return Ok(reached);
             }
@@ -131,23 +131,24 @@ impl Counter {
     async fn store(
         &self,
         source: &str,
-        tally: &WarmUpCounts,
+        source_counts: &WarmUpCounts,
         now: Timestamp,
     ) -> anyhow::Result<()> {
-        if tally.warm_up == *tally.stored {
+        if source_counts.warm_up == *source_counts.stored {
             return Ok(());
         }
-        for change in &tally.changes {
-            let event = event(source, &tally.warm_up, change, now);
+        for change in &source_counts.changes {
+            let event = event(source, &source_counts.warm_up, change, now);
             let recorded = self.events.record(event.encode_to_vec()).await?;
             recorded.await.context("record an event")?;
         }
-        match self.warm_ups.put(source, &tally.warm_up, Some(tally.revision)).await {
+        match self.warm_ups.put(source, &source_counts.warm_up, Some(source_counts.revision)).await
+        {
             Ok(_) => {}
             Err(ChangeError::Outdated) => return Ok(()),
             Err(error) => return Err(error.into()),
         }
-        for change in &tally.changes {
+        for change in &source_counts.changes {
             let provider = &change.provider;
             let stage = change.stage;
             let step = change.step;
@@ -157,21 +158,21 @@ impl Counter {
     }
 }
 
-fn count_batch(tallies: &mut Tallies, batch: &Batch, plan: &SourcePlan, now: Timestamp) {
+fn count_batch(by_source: &mut CountsBySource, batch: &Batch, plan: &SourcePlan, now: Timestamp) {
     for event in batch.decode().current {
         let (Some(hop), Some(outcome)) = (&event.hop, for_warm_up(&event)) else {
             continue;
         };
         // Events name the default source by `delivery.source`.
         let source = if plan.has_source(&hop.source) { hop.source.as_str() } else { DEFAULT_NAME };
-        if let Some(tally) = tallies.get_mut(source)
-            && tally.from < batch.cursor
+        if let Some(source_counts) = by_source.get_mut(source)
+            && source_counts.from < batch.cursor
         {
             let at = event.occurred_at.as_ref();
             let day = Day::of(at.and_then(api::timestamp_from_wire).unwrap_or(now).min(now));
             let provider = Provider::new(&hop.provider);
-            let changes = tally.warm_up.count(&provider, outcome, day);
-            tally.changes.extend(changes);
+            let changes = source_counts.warm_up.count(&provider, outcome, day);
+            source_counts.changes.extend(changes);
         }
     }
 }

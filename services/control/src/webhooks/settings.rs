@@ -55,7 +55,7 @@ impl<'a> CheckedSettings<'a> {
             );
         }
         check_events(given, &mut violations);
-        let key = (!given.secret.is_empty()).then(|| key(&given.secret));
+        let key = (!given.secret.is_empty()).then(|| parse_secret(&given.secret));
         let key = violations.check("settings.secret", key.transpose()).flatten();
         violations.finish(url.map(|url| Self { given, url, headers, key }))
     }
@@ -80,7 +80,7 @@ pub(super) fn new_key() -> Bytes {
     Bytes::copy_from_slice(&rand::random::<[u8; 32]>())
 }
 
-fn key(secret: &str) -> Result<Bytes, &'static str> {
+fn parse_secret(secret: &str) -> Result<Bytes, &'static str> {
     let key = secret.strip_prefix(SECRET_PREFIX).and_then(|text| STANDARD.decode(text).ok());
     let key = key.filter(|key| (24..=64).contains(&key.len())).map(Bytes::from);
     key.ok_or("must be whsec_ and 24 to 64 bytes in base64; create one with: echo whsec_$(openssl rand -base64 32)")

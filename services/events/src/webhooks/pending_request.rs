@@ -131,10 +131,10 @@ pub(super) async fn take(
     if posted.attempt.succeeded {
         let first = time(events[0].occurred_at).unwrap_or_default();
         let delay = shared.clock.now().duration_since(first);
-        shared.tally.succeeded(delay.try_into().unwrap_or_default());
+        shared.metrics.succeeded(delay.try_into().unwrap_or_default());
         open.pass(body.events);
     } else {
-        shared.tally.failed();
+        shared.metrics.failed();
     }
     if open.is_done() {
         shared.remove(open.turn.number).await;

@@ -92,7 +92,7 @@ impl Senders {
         let waiting = |webhook: &StoredWebhook| {
             sizes.outboxes.get(&outbox(webhook)).map_or(0, |size| size.requests)
         };
-        self.shared.tally.set_owned(owned.iter().map(|webhook| (&**webhook, waiting(webhook))));
+        self.shared.metrics.set_owned(owned.iter().map(|webhook| (&**webhook, waiting(webhook))));
         if std::mem::replace(&mut self.stream_created_at, sizes.created_at) != sizes.created_at {
             self.senders.clear();
         }

@@ -62,7 +62,7 @@ impl Shared {
         loss: LossReason,
         events: u64,
     ) {
-        self.tally.dropped(loss, events);
+        self.metrics.dropped(loss, events);
         while let Some(current) = self.current(webhook)
             && !current.has_recorded_loss(since)
         {

@@ -40,7 +40,7 @@ struct EventCounts {
 }
 
 /// By tenant and domain. A source has no tenant.
-type Tallies = HashMap<String, HashMap<String, EventCounts>>;
+type CountsByTenant = HashMap<String, HashMap<String, EventCounts>>;
 
 /// Fills in the refusals and tenants of all listings. Without events, a listing is still reported.
 pub(super) async fn add(
@@ -57,15 +57,15 @@ pub(super) async fn add(
     let deadline = Instant::now() + TIME;
     for minutes in PERIODS {
         let since = now - Duration::from_secs(minutes * 60);
-        let mut tallies = Tallies::new();
+        let mut by_tenant = CountsByTenant::new();
         for result in &listed {
-            tallies
+            by_tenant
                 .entry(result.tenant.clone())
                 .or_default()
                 .entry(result.name.clone())
                 .or_default();
         }
-        let oldest = match timeout_at(deadline, count(&mut tallies, lists, feed, since)).await {
+        let oldest = match timeout_at(deadline, count(&mut by_tenant, lists, feed, since)).await {
             Ok(Ok(oldest)) => oldest,
             Ok(Err(error)) => {
                 return tracing::warn!(%error, "events about listed sources and domains not read");
@@ -73,10 +73,10 @@ pub(super) async fn add(
             Err(_) => return,
         };
         for result in &mut listed {
-            if let Some(tally) =
-                tallies.get(&result.tenant).and_then(|tallies| tallies.get(&result.name))
+            if let Some(counts) =
+                by_tenant.get(&result.tenant).and_then(|by_name| by_name.get(&result.name))
             {
-                tally.fill_in(result, since.max(oldest.unwrap_or(since)));
+                counts.fill_in(result, since.max(oldest.unwrap_or(since)));
             }
         }
     }
@@ -84,7 +84,7 @@ pub(super) async fn add(
 
 /// Counts the events from `since` on. Returns the time of the oldest one, if the stream has lost any.
 async fn count(
-    tallies: &mut Tallies,
+    by_tenant: &mut CountsByTenant,
     lists: &[List],
     feed: &Feed,
     since: Timestamp,
@@ -102,11 +102,11 @@ async fn count(
                     Some(name.split_once('.')?.1)
                 });
                 for name in names {
-                    if let Some(tally) =
-                        tallies.get_mut(tenant).and_then(|tallies| tallies.get_mut(name))
+                    if let Some(counts) =
+                        by_tenant.get_mut(tenant).and_then(|by_name| by_name.get_mut(name))
                     {
-                        tally.count_tenant(&event);
-                        tally.count_refusal(&event, &hop.provider, lists);
+                        counts.count_tenant(&event);
+                        counts.count_refusal(&event, &hop.provider, lists);
                     }
                 }
             }

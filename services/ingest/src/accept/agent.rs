@@ -27,7 +27,7 @@ const MESSAGES_IN_CALL_TRACE: usize = 10;
 #[derive(Clone)]
 pub(crate) struct SubmissionAgent {
     pub(crate) acceptor: Arc<Acceptor>,
-    pub(crate) tally: Arc<IngestMetrics>,
+    pub(crate) metrics: Arc<IngestMetrics>,
     pub(crate) submissions: Arc<Submissions>,
     pub(crate) traces: Traces,
     /// The trace of the API call that submits the messages. `None` for other protocols.
@@ -60,7 +60,7 @@ impl SubmissionAgent {
     ) -> Result<SubmitResponse, Refusal> {
         let acceptor = Arc::clone(&self.acceptor);
         let tenant = tenant.clone();
-        let tally = Arc::clone(&self.tally);
+        let metrics = Arc::clone(&self.metrics);
         let key = self.key.clone();
         default_recipients(&mut request);
         let span = if request.dry_run { None } else { self.span() };
@@ -72,11 +72,11 @@ impl SubmissionAgent {
         let submitter = is_of_client.then(|| (tenant.clone(), key.clone()));
         let accepting = async move {
             let _permit = memory;
-            let mut submission = tally.begin(&request);
+            let mut submission = metrics.begin(&request);
             let is_dry_run = request.dry_run;
             let answer = acceptor.accept(&tenant, request, origin, key, &mut submission).await;
             if !is_dry_run {
-                tally.end(&submission, &tenant, &answer);
+                metrics.end(&submission, &tenant, &answer);
             }
             answer
         };

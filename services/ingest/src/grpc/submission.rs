@@ -246,7 +246,7 @@ async fn dry_run_batch(
         let trial = SubmitRequest { dry_run: true, ..message.clone() };
         let Err(refused) = agent.accept(tenant, trial, Origin::Api, None).await else { continue };
         if !is_skippable(batch, message, &refused) {
-            agent.tally.count_early_rejection(&refused);
+            agent.metrics.count_early_rejection(&refused);
             let problem = format!("{refused}; this is message {number}, and none was sent");
             return Err(refused.with_message(problem));
         }
@@ -263,7 +263,7 @@ async fn accept(
     mut turn: KeyGuard,
 ) -> SubmitResult {
     turn.wait().await;
-    let message = message.inspect_err(|refusal| agent.tally.count_early_rejection(refusal));
+    let message = message.inspect_err(|refusal| agent.metrics.count_early_rejection(refusal));
     let answer = match message {
         Ok(message) => agent.accept(tenant, message, Origin::Api, memory).await,
         Err(refusal) => Err(refusal),

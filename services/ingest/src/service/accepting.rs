@@ -80,7 +80,7 @@ pub(super) async fn agent(
     };
     Ok(SubmissionAgent {
         acceptor: Arc::new(acceptor),
-        tally: Arc::new(IngestMetrics::new(&deps.metrics)),
+        metrics: Arc::new(IngestMetrics::new(&deps.metrics)),
         submissions,
         traces: deps.traces.clone(),
         call: None,

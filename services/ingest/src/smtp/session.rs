@@ -185,12 +185,12 @@ impl Session {
         self.quota_snapshot = agent.acceptor.quotas.quota_snapshot(&tenant).await;
         self.recipients = 0;
         if let Some(Err(refusal)) = sender.size.map(|size| self.quota_snapshot.check_size(size)) {
-            agent.tally.count_early_rejection(&refusal);
+            agent.metrics.count_early_rejection(&refusal);
             return Err(refusal);
         }
         // Every RCPT will be rejected. The message counts once.
         if let Err(refusal) = self.quota_snapshot.check_day() {
-            agent.tally.count_early_rejection(&refusal);
+            agent.metrics.count_early_rejection(&refusal);
         }
         self.message_memory = Some(MessageMemory::open(&self.server.memory, tenant)?);
         Ok(())

@@ -258,7 +258,7 @@ pub struct SessionBehaviour {
     /// The largest message.
     pub max_message: ByteSize,
     /// Its simulated faults. At each stage, the first that is due applies.
-    pub habits: Vec<FaultRule>,
+    pub fault_rules: Vec<FaultRule>,
     /// The simulated round-trip time.
     pub rtt: Duration,
     /// The extensions that it offers besides STARTTLS.
@@ -362,7 +362,7 @@ impl RawProvider {
         let limits = self.session_limits(faults, &field("limits"));
         let rtt = faults.check(&field("rtt"), parse_duration(&self.rtt));
         let extensions = extensions(faults, &field("extensions"), self.extensions.as_deref());
-        let habits = faults.parse_all(&field("manners"), &self.manners);
+        let fault_rules = faults.parse_all(&field("manners"), &self.manners);
         let hidden_limits = hidden_limits(faults, &field("hidden_limits"), &self.hidden_limits);
         Some(SessionBehaviour {
             hidden_limits,
@@ -374,7 +374,7 @@ impl RawProvider {
             rate_limit: rate_limit?,
             max_connections,
             max_message: max_message?,
-            habits,
+            fault_rules,
             rtt: rtt?,
             extensions,
             ehlo_lines: self.ehlo_lines.clone(),

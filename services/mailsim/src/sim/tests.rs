@@ -1,7 +1,7 @@
 mod circumstances;
 mod dns;
+mod faults;
 mod mailboxes;
-mod manners;
 mod messages;
 mod providers;
 
@@ -24,7 +24,7 @@ const FIRST: &str = "127.0.1.1";
 struct World {
     dns_addr: SocketAddr,
     mx_port: u16,
-    tally: Tally,
+    provider_counters: ProviderCounters,
     shutdown: Shutdown,
     running: JoinHandle<anyhow::Result<()>>,
     ledger: PathBuf,
@@ -50,7 +50,7 @@ async fn world(providers: &str) -> World {
     World {
         dns_addr: mailsim.dns_addr(),
         mx_port: mailsim.mx_port(),
-        tally: mailsim.tally(),
+        provider_counters: mailsim.provider_counters(),
         running: spawn(mailsim.run(shutdown.clone())),
         shutdown,
         ledger,

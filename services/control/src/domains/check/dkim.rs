@@ -69,7 +69,7 @@ fn diagnose_tags(text: &str, expected: &str) -> Option<&'static str> {
 fn diagnose_key(text: &str, key: &str, wanted: &str) -> &'static str {
     if key.is_empty() {
         "p= is empty or missing, which revokes the key; replace it with the text printed here"
-    } else if text.len() == STRING_LIMIT || is_cut(key, wanted) {
+    } else if text.len() == STRING_LIMIT || is_truncated(key, wanted) {
         "the key is cut off; split the text into strings of at most 255 characters, as the zone file has it (-o zone)"
     } else if key.strip_prefix(ED25519_HEADER) == Some(wanted) {
         "an Ed25519 key is published without its ASN.1 header; replace it with the text printed here"
@@ -100,7 +100,7 @@ fn list_has(text: &str, name: &str, wanted: &[&str]) -> Option<bool> {
     tag(text, name).map(|list| list.split(':').any(|item| wanted.contains(&item)))
 }
 
-fn is_cut(key: &str, wanted: &str) -> bool {
+fn is_truncated(key: &str, wanted: &str) -> bool {
     key.len() < wanted.len() && wanted.starts_with(key)
 }
 

@@ -95,7 +95,7 @@ async fn drop_closes_after_the_dot_once_and_then_accepts() {
     let again = client.deliver("drop@a.example", "1@sender.example").await;
     assert_eq!(again, "250 2.0.0 message accepted");
     assert_eq!(client.deliver("drop@a.example", "2@sender.example").await, "");
-    let counts = world.tally.of("a").unwrap();
+    let counts = world.provider_counters.of("a").unwrap();
     assert_eq!((counts.accepted, counts.cut), (1, 2));
     drop(client);
     let entries = world.end().await;

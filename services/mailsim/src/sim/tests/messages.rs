@@ -93,9 +93,9 @@ async fn smuggle(world: &World, middle: &str) {
     client.say("DATA").await;
     let evil =
         "RSET\r\nMAIL FROM:<evil@sender.example>\r\nRCPT TO:<evil@a.example>\r\nDATA\r\nevil\r\n.";
-    let before = world.tally.of("a").unwrap().accepted;
+    let before = world.provider_counters.of("a").unwrap().accepted;
     let reply = client.say(&format!("x{middle}y\r\n{evil}")).await;
-    let taken = world.tally.of("a").unwrap().accepted - before;
+    let taken = world.provider_counters.of("a").unwrap().accepted - before;
     let bare = middle.replace("\r\n", "").contains(['\r', '\n']);
     let ends_at_once = middle == "\r\n.\r\n";
     if bare && !ends_at_once {

@@ -34,7 +34,7 @@ async fn above_the_hidden_rate_mail_is_answered_421() {
     let throttled = client.say("MAIL FROM:<>").await;
     assert!(throttled.starts_with("421 4.7.0 [TSS04]"), "{throttled}");
     assert_eq!(client.reply().await, "");
-    assert_eq!(world.tally.of("a").unwrap().throttled, 1);
+    assert_eq!(world.provider_counters.of("a").unwrap().throttled, 1);
     drop(client);
     world.end().await;
 }
@@ -46,7 +46,7 @@ async fn above_the_connection_limit_the_greeting_is_421() {
     let greeting = world.connect().await.reply().await;
     assert_eq!(greeting, "421 4.7.0 too many connections from your address");
     drop(first);
-    let counts = || world.tally.of("a").unwrap();
+    let counts = || world.provider_counters.of("a").unwrap();
     assert_eq!((counts().connections, counts().turned_away), (2, 1));
     while world.connect().await.reply().await.starts_with("421 ") {}
     world.end().await;

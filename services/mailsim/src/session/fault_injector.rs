@@ -12,9 +12,9 @@ use crate::config::{FaultPoint, FaultRule, Frequency};
 pub(crate) struct FaultInjector(Vec<(FaultRule, AtomicU64)>);
 
 impl FaultInjector {
-    pub(crate) fn new(habits: &[FaultRule]) -> Self {
-        let fresh = |habit: &FaultRule| (habit.clone(), AtomicU64::new(0));
-        Self(habits.iter().map(fresh).collect())
+    pub(crate) fn new(rules: &[FaultRule]) -> Self {
+        let fresh = |rule: &FaultRule| (rule.clone(), AtomicU64::new(0));
+        Self(rules.iter().map(fresh).collect())
     }
 
     /// The first fault that is due at `stage`.
@@ -28,16 +28,16 @@ impl FaultInjector {
     }
 
     fn due(&self, at: FaultPoint) -> Option<InjectedFault> {
-        let mut there = self.0.iter().filter(|(habit, _)| habit.at == at);
-        let due = there.find(|(habit, occasions)| {
+        let mut there = self.0.iter().filter(|(rule, _)| rule.at == at);
+        let due = there.find(|(rule, occasions)| {
             let before = occasions.fetch_add(1, Ordering::Relaxed);
-            match habit.frequency {
+            match rule.frequency {
                 Frequency::Always => true,
                 Frequency::First(count) => before < count.get(),
                 Frequency::Each(count) => before.is_multiple_of(count.get()),
             }
         });
-        due.map(|(habit, _)| habit.manner.clone())
+        due.map(|(rule, _)| rule.fault.clone())
     }
 }
 
@@ -46,14 +46,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn manners_follow_one_another() {
-        let habits = ["mail first 2: hang", "mail each 3: cut", "rcpt: hang"];
-        let manners = FaultInjector::new(&habits.map(|habit| habit.parse().unwrap()));
-        let shown: Vec<Option<InjectedFault>> = (0..7).map(|_| manners.at(Stage::Mail)).collect();
+    fn faults_follow_one_another() {
+        let rules = ["mail first 2: hang", "mail each 3: cut", "rcpt: hang"];
+        let injector = FaultInjector::new(&rules.map(|rule| rule.parse().unwrap()));
+        let shown: Vec<Option<InjectedFault>> = (0..7).map(|_| injector.at(Stage::Mail)).collect();
         let hang = Some(InjectedFault::Hang);
         let cut = Some(InjectedFault::Cut(0));
         assert_eq!(shown, [hang.clone(), hang.clone(), cut.clone(), None, None, cut, None]);
-        assert_eq!(manners.at(Stage::Rcpt), hang);
-        assert_eq!(manners.at_connect(), None);
+        assert_eq!(injector.at(Stage::Rcpt), hang);
+        assert_eq!(injector.at_connect(), None);
     }
 }

@@ -21,10 +21,10 @@ const STATES: [(&str, &[&str], &str); 7] = [
     ("quit", &["EHLO c.example"], "QUIT"),
 ];
 
-/// A client in a world with this habit, when it has reached the state.
-async fn reached(habit: &str, wrap_stream: &[&str]) -> (World, Client) {
-    let habits = serde_json::to_string(&[habit]).unwrap();
-    let world = one(&format!(r#", "manners": {habits}"#)).await;
+/// A client in a world with this rule, when it has reached the state.
+async fn reached(rule: &str, wrap_stream: &[&str]) -> (World, Client) {
+    let rules = serde_json::to_string(&[rule]).unwrap();
+    let world = one(&format!(r#", "manners": {rules}"#)).await;
     let mut client = world.greeted().await;
     for command in wrap_stream {
         let reply = client.say(command).await;
@@ -48,8 +48,8 @@ async fn a_provider_hangs_in_any_state_until_the_client_goes() {
 #[tokio::test]
 async fn a_provider_cuts_a_reply_where_it_is_told_to() {
     for (state, wrap_stream, command) in STATES {
-        for (habit, left) in [("cut", 0), ("cut 2", 2)] {
-            let (world, mut client) = reached(&format!("{state}: {habit}"), wrap_stream).await;
+        for (rule, left) in [("cut", 0), ("cut 2", 2)] {
+            let (world, mut client) = reached(&format!("{state}: {rule}"), wrap_stream).await;
             client.send(&format!("{command}\r\n")).await;
             let mut rest = Vec::new();
             tokio::io::AsyncReadExt::read_to_end(&mut client.0, &mut rest).await.unwrap();

@@ -14,7 +14,7 @@ use super::counted::{AcceptedMessage, GuardEvent};
 
 pub(super) struct GuardCounts {
     tenant: Tenant,
-    /// The last removal of a tenant with this name, as it was known when the tally was opened.
+    /// The last removal of a tenant with this name, as it was known when the counts were loaded.
     removal: Option<Removal>,
     results: TenantResults,
     /// The revision of the record.
@@ -111,7 +111,7 @@ impl GuardCounts {
         !self.results.findings(&self.tenant).is_empty()
     }
 
-    /// Whether the tenant was removed after the tally was opened.
+    /// Whether the tenant was removed after the counts were loaded.
     pub(super) fn is_of_removed_tenant(&self, directory: &Directory<DirectoryRecord>) -> bool {
         directory.removal(&self.tenant) != self.removal
     }

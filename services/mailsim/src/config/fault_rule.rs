@@ -43,10 +43,10 @@ pub struct FaultRule {
     /// Its frequency.
     pub frequency: Frequency,
     /// The fault. At [`FaultPoint::Connect`], either [`InjectedFault::Hang`] or [`InjectedFault::Cut`].
-    pub manner: InjectedFault,
+    pub fault: InjectedFault,
 }
 
-/// Why a line is not a valid habit.
+/// Why a line is not a valid rule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FaultRuleError {
     /// Not of the form `state: what`.
@@ -81,15 +81,15 @@ impl std::str::FromStr for FaultRule {
         let frequency =
             frequency(times.trim()).ok_or_else(|| FaultRuleError::Frequency(times.to_owned()))?;
         let what = what.trim_start();
-        let manner = manner(what).filter(|manner| fits(at, manner));
-        let manner = manner.ok_or_else(|| FaultRuleError::What(what.to_owned()))?;
-        Ok(Self { at, frequency, manner })
+        let fault = fault(what).filter(|fault| fits(at, fault));
+        let fault = fault.ok_or_else(|| FaultRuleError::What(what.to_owned()))?;
+        Ok(Self { at, frequency, fault })
     }
 }
 
-fn fits(at: FaultPoint, manner: &InjectedFault) -> bool {
+fn fits(at: FaultPoint, fault: &InjectedFault) -> bool {
     match at {
-        FaultPoint::Connect => matches!(manner, InjectedFault::Hang | InjectedFault::Cut(_)),
+        FaultPoint::Connect => matches!(fault, InjectedFault::Hang | InjectedFault::Cut(_)),
         FaultPoint::Stage(_) => true,
     }
 }
@@ -125,7 +125,7 @@ fn frequency(text: &str) -> Option<Frequency> {
     }
 }
 
-fn manner(what: &str) -> Option<InjectedFault> {
+fn fault(what: &str) -> Option<InjectedFault> {
     let (verb, rest) = what.split_once(' ').unwrap_or((what, ""));
     Some(match (verb, rest) {
         ("hang", "") => InjectedFault::Hang,
@@ -204,7 +204,7 @@ pub(crate) fn from_recipient_name(name: &str) -> Option<(Stage, InjectedFault)> 
     }
     let number = number.map(str::parse).transpose().ok()?;
     let span = |default| number.map_or(default, |count| Duration::from_millis(count as u64));
-    let manner = match what {
+    let fault = match what {
         "hang" if number.is_none() => InjectedFault::Hang,
         "cut" => InjectedFault::Cut(number.unwrap_or(0)),
         "drip" => InjectedFault::Drip(span(DEFAULT_DRIP)),
@@ -214,7 +214,7 @@ pub(crate) fn from_recipient_name(name: &str) -> Option<(Stage, InjectedFault)> 
         }
         _ => return None,
     };
-    Some((stage, manner))
+    Some((stage, fault))
 }
 
 fn is_code(text: &str) -> bool {
@@ -239,7 +239,7 @@ mod tests {
 
     fn read(text: &str) -> String {
         match text.parse::<FaultRule>() {
-            Ok(habit) => format!("{:?} {:?} {:?}", habit.at, habit.frequency, habit.manner),
+            Ok(rule) => format!("{:?} {:?} {:?}", rule.at, rule.frequency, rule.fault),
             Err(error) => error.to_string(),
         }
     }
@@ -251,14 +251,14 @@ mod tests {
         assert_eq!(read("ehlo first 3: drip 20ms"), "Stage(Hello) First(3) Drip(20ms)");
         assert_eq!(read("connect: hang"), "Connect Always Hang");
         let raw = "raw \\xff\\0\\r\\n".to_owned();
-        let habit: FaultRule = format!("mail: {raw}").parse().unwrap();
-        assert_eq!(habit.manner, InjectedFault::Replace(vec![0xff, 0, b'\r', b'\n']));
-        let habit: FaultRule = "mail: say 250-a\\r\\n250 b".parse().unwrap();
-        assert_eq!(habit.manner, InjectedFault::Replace(b"250-a\r\n250 b\r\n".to_vec()));
+        let rule: FaultRule = format!("mail: {raw}").parse().unwrap();
+        assert_eq!(rule.fault, InjectedFault::Replace(vec![0xff, 0, b'\r', b'\n']));
+        let rule: FaultRule = "mail: say 250-a\\r\\n250 b".parse().unwrap();
+        assert_eq!(rule.fault, InjectedFault::Replace(b"250-a\r\n250 b\r\n".to_vec()));
     }
 
     #[test]
-    fn unknown_manners_are_refused() {
+    fn unknown_faults_are_refused() {
         expect_test::expect![[r#"
             "hang" is not of the form "state: what", such as "dot: cut"
             "vrfy" is not a state; write connect, greeting, ehlo, starttls, tls, mail, rcpt, data, content, dot, rset or quit
@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn a_recipients_name_can_ask_for_what_comes_behind_rcpt() {
         let asked =
-            |name| from_recipient_name(name).map(|(stage, manner)| format!("{stage:?} {manner:?}"));
+            |name| from_recipient_name(name).map(|(stage, fault)| format!("{stage:?} {fault:?}"));
         assert_eq!(asked("dot-cut").as_deref(), Some("EndOfData Cut(0)"));
         assert_eq!(asked("content-cut-1000").as_deref(), Some("Content Cut(1000)"));
         assert_eq!(asked("dot-drip-20").as_deref(), Some("EndOfData Drip(20ms)"));
