@@ -9,7 +9,7 @@ use futures_util::future::select_ok;
 use redis::sentinel::{Sentinel, SentinelNodeConnectionInfo};
 use redis::{Client, ConnectionInfo, IntoConnectionInfo as _, RedisResult, TlsMode};
 
-use crate::HistoryError;
+use crate::RedisStateError;
 
 const SENTINEL_PORT: u16 = 26379;
 
@@ -32,11 +32,13 @@ enum Kind {
 impl Address {
     /// Reads `redis://host:6379`, `rediss://…`, `redis+unix:///run/redis.sock`, or
     /// `redis+sentinel://user:password@host1:26379,host2:26379/name/db?sentinel_password=…` and `rediss+sentinel://…`.
-    pub fn parse(url: &str) -> Result<Self, HistoryError> {
+    pub fn parse(url: &str) -> Result<Self, RedisStateError> {
         match url.split_once("://") {
             Some(("redis+sentinel", rest)) => sentinels("redis", rest).map(Self),
             Some(("rediss+sentinel", rest)) => sentinels("rediss", rest).map(Self),
-            _ => Ok(Self(Kind::Server(Client::open(server(url)?).map_err(HistoryError::Address)?))),
+            _ => Ok(Self(Kind::Server(
+                Client::open(server(url)?).map_err(RedisStateError::Address)?,
+            ))),
         }
     }
 
@@ -65,17 +67,17 @@ impl std::fmt::Debug for Address {
     }
 }
 
-fn server(url: &str) -> Result<ConnectionInfo, HistoryError> {
-    let info = url.into_connection_info().map_err(HistoryError::Address)?;
+fn server(url: &str) -> Result<ConnectionInfo, RedisStateError> {
+    let info = url.into_connection_info().map_err(RedisStateError::Address)?;
     let login = info.redis_settings();
     if login.username().is_some() && login.password().is_none_or(str::is_empty) {
-        return Err(HistoryError::NoPassword);
+        return Err(RedisStateError::NoPassword);
     }
     Ok(info)
 }
 
 /// Reads the part of a URL after its scheme. The library reads each piece as a URL with this `scheme`.
-fn sentinels(scheme: &str, rest: &str) -> Result<Kind, HistoryError> {
+fn sentinels(scheme: &str, rest: &str) -> Result<Kind, RedisStateError> {
     let (rest, sentinel_login) = match rest.split_once("?sentinel_password=") {
         Some((rest, password)) => (rest, format!(":{password}@")),
         None => (rest, String::new()),
@@ -84,7 +86,7 @@ fn sentinels(scheme: &str, rest: &str) -> Result<Kind, HistoryError> {
     let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
     let (name, database) = path.split_once('/').unwrap_or((path, "0"));
     if name.is_empty() || path.contains('?') || hosts.split(',').any(str::is_empty) {
-        return Err(HistoryError::SentinelAddress);
+        return Err(RedisStateError::SentinelAddress);
     }
     let sentinels = hosts.split(',').map(|host| {
         if host.contains(':') && !host.ends_with(']') {

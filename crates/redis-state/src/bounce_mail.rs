@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::MessageId;
 
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// The minimum interval between bounce mails for the same message.
 const HOUR: Duration = Duration::from_secs(3600);
@@ -27,7 +27,7 @@ impl History {
         &self,
         message: MessageId,
         until: u64,
-    ) -> Result<BounceMailClaim, HistoryError> {
+    ) -> Result<BounceMailClaim, RedisStateError> {
         let key = self.inner.keys.bounce_mail(message);
         let mut claim = redis::pipe();
         claim.cmd("SET").arg(&key).arg(until).arg("EX").arg(HOUR.as_secs()).arg("NX").arg("GET");

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::{JobId, Sabotage};
 
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// Small enough for Redis to respond well within the timeout.
 const RECORDS_PER_PIPELINE: usize = 500;
@@ -27,7 +27,7 @@ impl History {
         job: JobId,
         event: &[u8],
         ttl: Duration,
-    ) -> Result<Option<Bytes>, HistoryError> {
+    ) -> Result<Option<Bytes>, RedisStateError> {
         if Sabotage::NoCompletionRecord.is_on() {
             return Ok(None);
         }
@@ -68,7 +68,7 @@ impl History {
         job: JobId,
         event: &[u8],
         ttl: Duration,
-    ) -> Result<(), HistoryError> {
+    ) -> Result<(), RedisStateError> {
         if Sabotage::NoCompletionRecord.is_on() {
             return Ok(());
         }
@@ -94,7 +94,7 @@ impl History {
 
     /// Removes the events from the completion records of `jobs`. The records stay. Call it only after these events
     /// were published and written to their timelines.
-    pub async fn empty_completions(&self, jobs: &[JobId]) -> Result<(), HistoryError> {
+    pub async fn empty_completions(&self, jobs: &[JobId]) -> Result<(), RedisStateError> {
         for part in jobs.chunks(RECORDS_PER_PIPELINE) {
             let mut write = redis::pipe();
             for job in part {
@@ -113,7 +113,7 @@ impl History {
 
     /// The event that ended `job`, if there is a completion record. It is empty after
     /// [`Self::empty_completions`].
-    pub async fn done(&self, job: JobId) -> Result<Option<Bytes>, HistoryError> {
+    pub async fn done(&self, job: JobId) -> Result<Option<Bytes>, RedisStateError> {
         if let Some(event) = self.inner.recent.get(job) {
             return Ok(Some(event));
         }

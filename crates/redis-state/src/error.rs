@@ -4,7 +4,7 @@ use redis::{ErrorKind, RedisError};
 
 /// Why a call to Redis failed. Mail is sent anyway.
 #[derive(Debug, thiserror::Error)]
-pub enum HistoryError {
+pub enum RedisStateError {
     /// The configured address is not a valid Redis URL.
     #[error("is not the address of a Redis; write redis://host:port")]
     Address(#[source] RedisError),
@@ -30,7 +30,7 @@ pub enum HistoryError {
     Unreadable(&'static str),
 }
 
-impl HistoryError {
+impl RedisStateError {
     /// Whether Redis requires a password, or rejects the one in its address.
     pub fn is_refused_login(&self) -> bool {
         let Self::Failed(error) = self else {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use model::Tenant;
 
 use crate::completion::milliseconds;
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// A day, plus an hour for clock skew. So an expired key is always reused on a later day.
 const KEY_TTL: Duration = Duration::from_secs(25 * 3600);
@@ -61,7 +61,7 @@ impl History {
         tenant: &Tenant,
         key: &str,
         wanted: &KeyUse,
-    ) -> Result<Claim, HistoryError> {
+    ) -> Result<Claim, RedisStateError> {
         let mut claim = redis::pipe();
         claim
             .cmd("SET")
@@ -93,7 +93,7 @@ impl History {
         tenant: &Tenant,
         key: &str,
         used: &KeyUse,
-    ) -> Result<(), HistoryError> {
+    ) -> Result<(), RedisStateError> {
         let mut value = used.encode();
         value.push(DONE);
         let mut set = redis::cmd("SET");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// How long the time of the last use is kept.
 const LAST_USE_TTL: Duration = Duration::from_secs(366 * 86_400);
@@ -15,7 +15,7 @@ impl History {
         &self,
         digests: &[[u8; 32]],
         time: Timestamp,
-    ) -> Result<(), HistoryError> {
+    ) -> Result<(), RedisStateError> {
         if digests.is_empty() {
             return Ok(());
         }
@@ -36,7 +36,7 @@ impl History {
     pub async fn last_uses(
         &self,
         digests: &[[u8; 32]],
-    ) -> Result<Vec<Option<Timestamp>>, HistoryError> {
+    ) -> Result<Vec<Option<Timestamp>>, RedisStateError> {
         if digests.is_empty() {
             return Ok(Vec::new());
         }

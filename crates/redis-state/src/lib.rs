@@ -37,7 +37,7 @@ mod unknown;
 
 pub use address::Address;
 pub use bounce_mail::BounceMailClaim;
-pub use error::HistoryError;
+pub use error::RedisStateError;
 pub use idempotency::{Claim, KeyUse};
 pub use quota::{InviteeMail, QuotaRequest, QuotaResult};
 pub use server::{Persistence, WrongKind};
@@ -74,7 +74,7 @@ impl History {
     /// Creates a handle for the Redis at `url`, in a format that [`Address::parse`] accepts.
     ///
     /// Does not connect: the first call does. Fails only if `url` is not valid.
-    pub fn connect(url: &str, settings: Settings) -> Result<Self, HistoryError> {
+    pub fn connect(url: &str, settings: Settings) -> Result<Self, RedisStateError> {
         let link = Link::open(url, &settings)?;
         let keys = Keys::of(&settings.cell);
         Ok(Self {

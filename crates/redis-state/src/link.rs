@@ -13,7 +13,7 @@ use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, Pipeline, RedisError, Re
 use tokio::time::{Instant, timeout};
 
 use crate::pending_writes::PendingWrites;
-use crate::{Address, HistoryError, Settings};
+use crate::{Address, RedisStateError, Settings};
 
 /// Requests that may wait to be written; the default of 50 makes bursts queue behind each other.
 const PIPELINE_BUFFER: usize = 1024;
@@ -47,7 +47,7 @@ struct State {
 }
 
 impl Link {
-    pub(crate) fn open(url: &str, settings: &Settings) -> Result<Self, HistoryError> {
+    pub(crate) fn open(url: &str, settings: &Settings) -> Result<Self, RedisStateError> {
         let address = Address::parse(url)?;
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(settings.connect_timeout))
@@ -70,7 +70,7 @@ impl Link {
     pub(crate) async fn run<T: FromRedisValue>(
         &self,
         commands: &Pipeline,
-    ) -> Result<T, HistoryError> {
+    ) -> Result<T, RedisStateError> {
         let mut connection = self.connection().await?;
         loop {
             let pending_writes = self.pending_writes.take();
@@ -82,18 +82,21 @@ impl Link {
             match written {
                 Ok(()) => pending_writes.forget(),
                 // A full Redis still serves reads, so these writes must not block them.
-                Err(HistoryError::Failed(error)) if is_full(&error) => pending_writes.forget(),
+                Err(RedisStateError::Failed(error)) if is_full(&error) => pending_writes.forget(),
                 Err(error) => return Err(error),
             }
         }
     }
 
     /// Sends `command` over a connection of its own. A failure is not logged, and does not affect other calls.
-    pub(crate) async fn probe<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, HistoryError> {
+    pub(crate) async fn probe<T: FromRedisValue>(
+        &self,
+        command: &Cmd,
+    ) -> Result<T, RedisStateError> {
         let dialled = timeout(self.connect_timeout, Box::pin(self.connect())).await;
         let mut redis =
-            dialled.map_err(|_| HistoryError::Timeout)?.map_err(HistoryError::Failed)?;
-        command.query_async(&mut redis).await.map_err(HistoryError::Failed)
+            dialled.map_err(|_| RedisStateError::Timeout)?.map_err(RedisStateError::Failed)?;
+        command.query_async(&mut redis).await.map_err(RedisStateError::Failed)
     }
 
     /// Queues `command` until Redis is available again. Its reply is ignored.
@@ -105,7 +108,7 @@ impl Link {
         !self.pending_writes.is_empty()
     }
 
-    pub(crate) async fn ping(&self) -> Result<(), HistoryError> {
+    pub(crate) async fn ping(&self) -> Result<(), RedisStateError> {
         let mut ping = redis::pipe();
         ping.cmd("PING").ignore();
         self.run(&ping).await
@@ -115,14 +118,14 @@ impl Link {
         &self,
         connection: &mut Connection,
         commands: &Pipeline,
-    ) -> Result<T, HistoryError> {
+    ) -> Result<T, RedisStateError> {
         let answer = timeout(self.deadline, commands.query_async(&mut connection.redis)).await;
         let failure = match answer {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(error)) if is_full(&error) => return Err(self.warn_full(error)),
-            Ok(Err(error)) if error.is_timeout() => HistoryError::Timeout,
-            Ok(Err(error)) => HistoryError::Failed(error),
-            Err(_elapsed) => HistoryError::Timeout,
+            Ok(Err(error)) if error.is_timeout() => RedisStateError::Timeout,
+            Ok(Err(error)) => RedisStateError::Failed(error),
+            Err(_elapsed) => RedisStateError::Timeout,
         };
         self.disconnect(connection.generation, &failure);
         Err(failure)
@@ -130,22 +133,22 @@ impl Link {
 
     /// Warns that Redis is full, at most once a minute. The connection stays, because reads still
     /// work.
-    fn warn_full(&self, error: RedisError) -> HistoryError {
+    fn warn_full(&self, error: RedisError) -> RedisStateError {
         let mut state = self.state();
         if state.warned_full_at.is_none_or(|at| at.elapsed() > FULL_WARNING_INTERVAL) {
             state.warned_full_at = Some(Instant::now());
             tracing::warn!("redis is full, completion records and timelines are not kept");
         }
-        HistoryError::Failed(error)
+        RedisStateError::Failed(error)
     }
 
-    async fn connection(&self) -> Result<Connection, HistoryError> {
+    async fn connection(&self) -> Result<Connection, RedisStateError> {
         if let Some(connection) = self.current()? {
             return Ok(connection);
         }
         let _dialling = timeout(self.deadline, self.dialling.lock())
             .await
-            .map_err(|_elapsed| HistoryError::Unavailable)?;
+            .map_err(|_elapsed| RedisStateError::Unavailable)?;
         match self.current()? {
             Some(connection) => Ok(connection),
             // Boxed, so that this large and rare future does not enlarge every caller's future.
@@ -155,22 +158,22 @@ impl Link {
 
     /// Returns the connection, `None` if it is time to connect, or an error during the pause after
     /// a failure.
-    fn current(&self) -> Result<Option<Connection>, HistoryError> {
+    fn current(&self) -> Result<Option<Connection>, RedisStateError> {
         let state = self.state();
         if let Some(connection) = &state.connection {
             return Ok(Some(connection.clone()));
         }
         match state.retry_at {
-            Some(until) if Instant::now() < until => Err(HistoryError::Unavailable),
+            Some(until) if Instant::now() < until => Err(RedisStateError::Unavailable),
             Some(_) | None => Ok(None),
         }
     }
 
-    async fn dial(&self) -> Result<Connection, HistoryError> {
+    async fn dial(&self) -> Result<Connection, RedisStateError> {
         let failure = match timeout(self.connect_timeout, self.connect()).await {
             Ok(Ok(redis)) => return Ok(self.keep(redis)),
-            Ok(Err(error)) => HistoryError::Failed(error),
-            Err(_elapsed) => HistoryError::Timeout,
+            Ok(Err(error)) => RedisStateError::Failed(error),
+            Err(_elapsed) => RedisStateError::Timeout,
         };
         let generation = self.state().generation;
         self.disconnect(generation, &failure);
@@ -194,7 +197,7 @@ impl Link {
     }
 
     /// Drops connection number `generation`, if it is still the one in use.
-    fn disconnect(&self, generation: u64, failure: &HistoryError) {
+    fn disconnect(&self, generation: u64, failure: &RedisStateError) {
         let mut state = self.state();
         if state.generation != generation {
             return;

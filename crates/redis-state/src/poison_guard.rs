@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::JobId;
 
 use crate::completion::milliseconds;
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// Longer than any redelivery and any attempt.
 const GUARD_TTL: Duration = Duration::from_secs(3600);
@@ -17,7 +17,7 @@ impl History {
     ///
     /// Each process has one entry. So it does not count its own entry as a crash, if a timeout of
     /// Redis prevented the removal.
-    pub async fn begin_attempt(&self, job: JobId) -> Result<u32, HistoryError> {
+    pub async fn begin_attempt(&self, job: JobId) -> Result<u32, RedisStateError> {
         let key = self.inner.keys.poison_guard(job);
         let mut register = redis::pipe();
         register.atomic().cmd("SADD").arg(&key).arg(&self.inner.process);
@@ -28,7 +28,7 @@ impl History {
     }
 
     /// Removes this process's entry, because the attempt did not begin.
-    pub async fn withdraw_attempt(&self, job: JobId) -> Result<(), HistoryError> {
+    pub async fn withdraw_attempt(&self, job: JobId) -> Result<(), RedisStateError> {
         let mut withdraw = redis::pipe();
         withdraw
             .cmd("SREM")
@@ -39,7 +39,7 @@ impl History {
     }
 
     /// Removes all entries of `job`, because an attempt has ended.
-    pub async fn end_attempt(&self, job: JobId) -> Result<(), HistoryError> {
+    pub async fn end_attempt(&self, job: JobId) -> Result<(), RedisStateError> {
         let mut remove = redis::pipe();
         remove.cmd("DEL").arg(self.inner.keys.poison_guard(job)).ignore();
         self.inner.link.run(&remove).await

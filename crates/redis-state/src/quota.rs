@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{MessageId, Tenant};
 
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// Checks the quotas and charges them atomically.
 const SPEND: &str = include_str!("scripts/spend.lua");
@@ -63,7 +63,7 @@ impl History {
         &self,
         tenant: &Tenant,
         interval: Duration,
-    ) -> Result<Option<Duration>, HistoryError> {
+    ) -> Result<Option<Duration>, RedisStateError> {
         let key = self.inner.keys.retried(tenant);
         let mut claim = redis::pipe();
         claim.cmd("SET").arg(&key).arg(1);
@@ -74,7 +74,7 @@ impl History {
     }
 
     /// How many messages of `tenant` were counted on `day`.
-    pub async fn spent(&self, tenant: &Tenant, day: u32) -> Result<u64, HistoryError> {
+    pub async fn spent(&self, tenant: &Tenant, day: u32) -> Result<u64, RedisStateError> {
         let mut read = redis::pipe();
         read.cmd("GET").arg(self.inner.keys.quota_of_day(tenant, day));
         let (count,): (Option<u64>,) = self.inner.link.run(&read).await?;
@@ -89,7 +89,7 @@ impl History {
     pub async fn spend(
         &self,
         spending: &QuotaRequest<'_>,
-    ) -> Result<(QuotaResult, u64), HistoryError> {
+    ) -> Result<(QuotaResult, u64), RedisStateError> {
         let keys = &self.inner.keys;
         let QuotaRequest { tenant, count, repeatable, day, per_day, per_second, known, uncounted } =
             *spending;
@@ -110,7 +110,7 @@ impl History {
             0 => QuotaResult::Granted(charged),
             1 => QuotaResult::TooFast(Duration::from_micros(wait)),
             2 => QuotaResult::DayIsFull,
-            _ => return Err(HistoryError::Unreadable("the verdict about a quota")),
+            _ => return Err(RedisStateError::Unreadable("the verdict about a quota")),
         };
         Ok((spent, counted))
     }
@@ -121,7 +121,7 @@ impl History {
         &self,
         spending: &QuotaRequest<'_>,
         count: u64,
-    ) -> Result<(), HistoryError> {
+    ) -> Result<(), RedisStateError> {
         let keys = &self.inner.keys;
         let tenant = spending.tenant;
         let paid = spending.repeatable.map(|message| keys.paid(tenant, message));
@@ -144,7 +144,7 @@ impl History {
         tenant: &Tenant,
         mail: InviteeMail,
         day: i64,
-    ) -> Result<Vec<String>, HistoryError> {
+    ) -> Result<Vec<String>, RedisStateError> {
         let mut read = redis::pipe();
         read.cmd("LRANGE").arg(self.inner.keys.invitees(tenant, mail, day)).arg(0).arg(-1);
         let (people,): (Vec<String>,) = self.inner.link.run(&read).await?;
@@ -158,7 +158,7 @@ impl History {
         mail: InviteeMail,
         day: i64,
         person: &str,
-    ) -> Result<(), HistoryError> {
+    ) -> Result<(), RedisStateError> {
         let key = self.inner.keys.invitees(tenant, mail, day);
         let mut add = redis::pipe();
         add.cmd("RPUSH").arg(&key).arg(person).ignore();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::JobId;
 
 use crate::completion::milliseconds;
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 impl History {
     /// Claims `finding` about `job` for `report`, for `ttl`. Returns false if another report has claimed it.
@@ -21,7 +21,7 @@ impl History {
         finding: &str,
         report: &str,
         ttl: Duration,
-    ) -> Result<bool, HistoryError> {
+    ) -> Result<bool, RedisStateError> {
         let key = self.inner.keys.reported(job, finding);
         let mut claim = redis::pipe();
         claim.cmd("SET").arg(key).arg(report);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::JobId;
 
 use crate::completion::milliseconds;
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 const ACQUIRE: &str = include_str!("scripts/acquire_send_lock.lua");
 const RELEASE: &str = include_str!("scripts/release_send_lock.lua");
@@ -13,7 +13,11 @@ const RELEASE: &str = include_str!("scripts/release_send_lock.lua");
 impl History {
     /// Acquires or renews the send lock of `job` for `ttl`. Returns true if this process has the
     /// lock and the job has not ended.
-    pub async fn acquire_send_lock(&self, job: JobId, ttl: Duration) -> Result<bool, HistoryError> {
+    pub async fn acquire_send_lock(
+        &self,
+        job: JobId,
+        ttl: Duration,
+    ) -> Result<bool, RedisStateError> {
         let inner = &self.inner;
         if inner.recent.get(job).is_some() {
             return Ok(false);
@@ -36,7 +40,7 @@ impl History {
     }
 
     /// Releases the send lock of `job`, if this process has it.
-    pub async fn release_send_lock(&self, job: JobId) -> Result<(), HistoryError> {
+    pub async fn release_send_lock(&self, job: JobId) -> Result<(), RedisStateError> {
         let inner = &self.inner;
         let mut release = redis::pipe();
         let key = inner.keys.send_lock(job);

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use model::Tenant;
 
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// The count expires this long after the first unknown id.
 const COUNT_TTL: Duration = Duration::from_secs(24 * 3600);
 
 impl History {
     /// Counts an unknown id that `tenant` has named. Returns the total of the current 24 hours.
-    pub async fn count_unknown(&self, tenant: &Tenant) -> Result<u64, HistoryError> {
+    pub async fn count_unknown(&self, tenant: &Tenant) -> Result<u64, RedisStateError> {
         let key = self.inner.keys.unknown(tenant);
         let mut count = redis::pipe();
         count.cmd("INCR").arg(&key);

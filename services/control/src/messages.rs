@@ -270,7 +270,7 @@ fn not_an_id(text: &str) -> String {
     format!("{text} {problem}. Ids look like 0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f; {remedy}")
 }
 
-pub(crate) fn history_unavailable(error: redis_state::HistoryError) -> Status {
+pub(crate) fn history_unavailable(error: redis_state::RedisStateError) -> Status {
     tracing::warn!(%error, "timeline not read");
     status(
         Code::Unavailable,

@@ -19,7 +19,7 @@ use message_log::{MessageLog, State};
 use model::{Clock, EventKind, JobId, MessageId, RecipientKey, Tenant, Timestamp};
 use prost::Message as _;
 use queue::{EventRecorder, PulledReport, QueueError, Reports};
-use redis_state::{History, HistoryError};
+use redis_state::{History, RedisStateError};
 use routing::Records;
 use runtime::Tasks;
 use signing::Claim;
@@ -241,7 +241,7 @@ pub(crate) async fn earlier_event(
     history: &History,
     tenant: &Tenant,
     job: JobId,
-) -> Result<Option<v1::Event>, HistoryError> {
+) -> Result<Option<v1::Event>, RedisStateError> {
     // The worker writes the completion record at once. Its event moves to the timeline later, so that is read last.
     let completion = history.done(job).await?;
     let timeline = history.job(tenant, job).await?;

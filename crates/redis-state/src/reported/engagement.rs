@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::{JobId, Timestamp};
 
 use crate::completion::milliseconds;
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// How long a click is remembered.
 const CLICK_TTL: Duration = Duration::from_secs(10);
@@ -19,7 +19,7 @@ impl History {
         counter: &str,
         known: u64,
         ttl: Duration,
-    ) -> Result<u64, HistoryError> {
+    ) -> Result<u64, RedisStateError> {
         let key = self.inner.keys.engagement(job);
         let mut count = redis::pipe();
         count.cmd("HSETNX").arg(&key).arg(counter).arg(known).ignore();
@@ -35,7 +35,7 @@ impl History {
         job: JobId,
         link: &[u8],
         at: Timestamp,
-    ) -> Result<(), HistoryError> {
+    ) -> Result<(), RedisStateError> {
         let key = self.inner.keys.clicks(job);
         let at = at.as_millisecond();
         let ttl = milliseconds(CLICK_TTL);
@@ -53,7 +53,7 @@ impl History {
         job: JobId,
         at: Timestamp,
         within: Duration,
-    ) -> Result<usize, HistoryError> {
+    ) -> Result<usize, RedisStateError> {
         let at = at.as_millisecond();
         let within = milliseconds(within);
         let mut count = redis::pipe();

@@ -2,7 +2,7 @@
 
 use redis::InfoDict;
 
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// The only policy that never drops a key before it expires.
 const NO_EVICTION: &str = "noeviction";
@@ -16,7 +16,7 @@ impl History {
 
     /// The bytes that Redis uses, and its limit: `maxmemory`, or else the memory of its machine. The limit is `None`
     /// if Redis reports neither.
-    pub async fn memory(&self) -> Result<(u64, Option<u64>), HistoryError> {
+    pub async fn memory(&self) -> Result<(u64, Option<u64>), RedisStateError> {
         let memory: InfoDict = self.inner.link.probe(redis::cmd("INFO").arg("memory")).await?;
         let bytes = |field| memory.get::<u64>(field).filter(|bytes| *bytes > 0);
         let limit = bytes("maxmemory").or(bytes("total_system_memory"));
@@ -26,7 +26,7 @@ impl History {
     /// The policy by which Redis drops keys when its memory is full. `None`: it drops none.
     ///
     /// Uses `INFO`, because managed servers often forbid `CONFIG`.
-    pub async fn eviction(&self) -> Result<Option<String>, HistoryError> {
+    pub async fn eviction(&self) -> Result<Option<String>, RedisStateError> {
         let mut ask = redis::pipe();
         ask.cmd("INFO").arg("memory");
         let (memory,): (InfoDict,) = self.inner.link.run(&ask).await?;
@@ -37,7 +37,7 @@ impl History {
 
     /// The fraction of `maxmemory` that Redis uses. At 1 or more, it rejects writes. 0 if it has no
     /// limit.
-    pub async fn fullness(&self) -> Result<f64, HistoryError> {
+    pub async fn fullness(&self) -> Result<f64, RedisStateError> {
         let mut ask = redis::pipe();
         ask.cmd("INFO").arg("memory");
         let (memory,): (InfoDict,) = self.inner.link.run(&ask).await?;
@@ -47,7 +47,7 @@ impl History {
     }
 
     /// The version of Redis, if it lacks necessary commands. `None`: it has them.
-    pub async fn outdated_version(&self) -> Result<Option<String>, HistoryError> {
+    pub async fn outdated_version(&self) -> Result<Option<String>, RedisStateError> {
         let mut ask = redis::pipe();
         ask.cmd("INFO").arg("server");
         let (server,): (InfoDict,) = self.inner.link.run(&ask).await?;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use redis::InfoDict;
 
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// A kind of Redis server that responds, but that Postrider cannot use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,13 +29,13 @@ impl fmt::Display for WrongKind {
 
 impl History {
     /// Whether the last write to its append-only file has failed. Redis then refuses all writes.
-    pub async fn cannot_write(&self) -> Result<bool, HistoryError> {
+    pub async fn cannot_write(&self) -> Result<bool, RedisStateError> {
         let info: InfoDict = self.inner.link.probe(redis::cmd("INFO").arg("persistence")).await?;
         Ok(info.get::<String>("aof_last_write_status").is_some_and(|status| status != "ok"))
     }
 
     /// The kind of server, unless it is a single primary. Uses `INFO`, because managed servers often forbid `CONFIG`.
-    pub async fn wrong_kind(&self) -> Result<Option<WrongKind>, HistoryError> {
+    pub async fn wrong_kind(&self) -> Result<Option<WrongKind>, RedisStateError> {
         let info: InfoDict = self.inner.link.probe(&redis::cmd("INFO")).await?;
         let text = |field| info.get::<String>(field);
         // Valkey calls the field `server_mode`.

@@ -2,7 +2,7 @@
 
 use redis::InfoDict;
 
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// The persistence mode of Redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub enum Persistence {
 impl History {
     /// Reads the persistence mode of Redis. Uses `INFO`, because managed servers often forbid
     /// `CONFIG`.
-    pub async fn persistence(&self) -> Result<Persistence, HistoryError> {
+    pub async fn persistence(&self) -> Result<Persistence, RedisStateError> {
         let mut ask = redis::pipe();
         ask.cmd("INFO").arg("persistence");
         let (info,): (InfoDict,) = self.inner.link.run(&ask).await?;

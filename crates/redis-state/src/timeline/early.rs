@@ -9,7 +9,7 @@ use lz4_flex::block::{compress_with_dict, decompress_with_dict};
 use model::{JobId, Tenant};
 
 use super::encoding::Fields;
-use crate::HistoryError;
+use crate::RedisStateError;
 
 /// Events up to this attempt are early. Each kind of event occurs once in an attempt, so this limits the value's size.
 pub(super) const LAST_ATTEMPT: u32 = 3;
@@ -43,7 +43,7 @@ pub(super) fn pack(tenant: &Tenant, job: JobId, fields: &Fields) -> Vec<u8> {
 }
 
 /// Decompresses the `value` of `job` into its fields.
-pub(super) fn unpack(tenant: &Tenant, job: JobId, value: &[u8]) -> Result<Fields, HistoryError> {
+pub(super) fn unpack(tenant: &Tenant, job: JobId, value: &[u8]) -> Result<Fields, RedisStateError> {
     let read = || {
         let (size, block) = value.strip_prefix(&[VERSION])?.split_first_chunk()?;
         let size = (u32::from_be_bytes(*size) as usize).min(block.len() * MAX_RATIO);
@@ -55,7 +55,7 @@ pub(super) fn unpack(tenant: &Tenant, job: JobId, value: &[u8]) -> Result<Fields
         }
         Some(fields)
     };
-    read().ok_or(HistoryError::Unreadable("a timeline cannot be decompressed"))
+    read().ok_or(RedisStateError::Unreadable("a timeline cannot be decompressed"))
 }
 
 fn next_part(plain: &mut Bytes) -> Option<Bytes> {

@@ -6,7 +6,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use model::{JobId, MessageId};
 
 use super::{Timeline, TimelineEntry};
-use crate::HistoryError;
+use crate::RedisStateError;
 
 /// The field that names the message. Events' fields begin with `:` or `=`.
 pub(super) const MESSAGE: &str = "m";
@@ -40,7 +40,7 @@ pub(super) struct StoredEvent {
 /// Decodes a job's fields into its message and its sorted events. `None` if there are no fields.
 pub(super) fn decode(
     fields: Fields,
-) -> Result<Option<(MessageId, Vec<StoredEvent>)>, HistoryError> {
+) -> Result<Option<(MessageId, Vec<StoredEvent>)>, RedisStateError> {
     if fields.is_empty() {
         return Ok(None);
     }
@@ -54,12 +54,12 @@ pub(super) fn decode(
         }
     }
     events.sort_by(|a, b| (a.order, &a.field).cmp(&(b.order, &b.field)));
-    let message = message.ok_or(HistoryError::Unreadable("a job without its message"))?;
+    let message = message.ok_or(RedisStateError::Unreadable("a job without its message"))?;
     Ok(Some((message, events)))
 }
 
 /// Decodes a job's fields into a [`Timeline`].
-pub(super) fn timeline(fields: Fields) -> Result<Option<Timeline>, HistoryError> {
+pub(super) fn timeline(fields: Fields) -> Result<Option<Timeline>, RedisStateError> {
     let decoded = decode(fields)?;
     Ok(decoded.map(|(message, events)| Timeline {
         message,
@@ -68,18 +68,20 @@ pub(super) fn timeline(fields: Fields) -> Result<Option<Timeline>, HistoryError>
 }
 
 /// A member of a message's sorted set.
-pub(super) fn job_id(member: &str) -> Result<JobId, HistoryError> {
-    member.parse().map_err(|_| HistoryError::Unreadable("a message's job is not an id"))
+pub(super) fn job_id(member: &str) -> Result<JobId, RedisStateError> {
+    member.parse().map_err(|_| RedisStateError::Unreadable("a message's job is not an id"))
 }
 
-fn message_id(value: &[u8]) -> Result<MessageId, HistoryError> {
-    let bytes =
-        value.try_into().map_err(|_| HistoryError::Unreadable("a job's message is not an id"))?;
+fn message_id(value: &[u8]) -> Result<MessageId, RedisStateError> {
+    let bytes = value
+        .try_into()
+        .map_err(|_| RedisStateError::Unreadable("a job's message is not an id"))?;
     Ok(MessageId::from_bytes(bytes))
 }
 
-fn stored(field: Bytes, value: Bytes) -> Result<StoredEvent, HistoryError> {
-    let (order, _) =
-        value.split_first_chunk().ok_or(HistoryError::Unreadable("an event without its time"))?;
+fn stored(field: Bytes, value: Bytes) -> Result<StoredEvent, RedisStateError> {
+    let (order, _) = value
+        .split_first_chunk()
+        .ok_or(RedisStateError::Unreadable("an event without its time"))?;
     Ok(StoredEvent { order: i64::from_be_bytes(*order), field, event: value.slice(8..) })
 }

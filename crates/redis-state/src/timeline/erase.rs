@@ -11,7 +11,7 @@ use bytes::Bytes;
 use model::{JobId, Tenant};
 
 use super::Timeline;
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// The number of keys that one SCAN step covers.
 const KEYS_PER_STEP: usize = 1000;
@@ -46,7 +46,7 @@ impl History {
         &self,
         tenant: &Tenant,
         jobs: &[JobId],
-    ) -> Result<(), HistoryError> {
+    ) -> Result<(), RedisStateError> {
         let keys = &self.inner.keys;
         for part in jobs.chunks(JOBS_PER_PIPELINE) {
             let mut delete = redis::pipe();
@@ -61,7 +61,7 @@ impl History {
 
     /// Deletes all timelines of `tenant` that this handle is [`hiding`](Self::hiding). It scans
     /// every key in Redis, so the caller must apply a timeout.
-    pub async fn delete_erased(&self, tenant: &Tenant) -> Result<(), HistoryError> {
+    pub async fn delete_erased(&self, tenant: &Tenant) -> Result<(), RedisStateError> {
         let pattern = self.inner.keys.timelines(tenant);
         let mut cursor = 0;
         loop {

@@ -6,11 +6,15 @@ use redis::{FromRedisValue, Value};
 
 use super::encoding::{self, Fields, StoredEvent};
 use super::{MAX_JOBS_PER_MESSAGE, Timeline, early};
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 impl History {
     /// The timeline of `job`. None: it is unknown, has expired, or belongs to another tenant.
-    pub async fn job(&self, tenant: &Tenant, job: JobId) -> Result<Option<Timeline>, HistoryError> {
+    pub async fn job(
+        &self,
+        tenant: &Tenant,
+        job: JobId,
+    ) -> Result<Option<Timeline>, RedisStateError> {
         let mut found = self.timelines(tenant, &[job]).await?;
         Ok(found.pop().map(|(_, timeline)| timeline))
     }
@@ -21,7 +25,7 @@ impl History {
         &self,
         tenant: &Tenant,
         message: MessageId,
-    ) -> Result<Vec<JobId>, HistoryError> {
+    ) -> Result<Vec<JobId>, RedisStateError> {
         let mut read = redis::pipe();
         read.cmd("ZRANGE")
             .arg(self.inner.keys.message(tenant, message))
@@ -41,7 +45,7 @@ impl History {
         &self,
         tenant: &Tenant,
         jobs: &[JobId],
-    ) -> Result<Vec<(JobId, Timeline)>, HistoryError> {
+    ) -> Result<Vec<(JobId, Timeline)>, RedisStateError> {
         let mut stored = self.stored_timelines(tenant, jobs).await?;
         stored.retain(|(_, timeline)| !self.is_erased(timeline));
         Ok(stored)
@@ -52,7 +56,7 @@ impl History {
         &self,
         tenant: &Tenant,
         jobs: &[JobId],
-    ) -> Result<Vec<(JobId, Timeline)>, HistoryError> {
+    ) -> Result<Vec<(JobId, Timeline)>, RedisStateError> {
         let keys = &self.inner.keys;
         let mut read = redis::pipe();
         for job in jobs {
@@ -75,7 +79,7 @@ impl History {
     pub(super) async fn stored(
         &self,
         key: &str,
-    ) -> Result<Option<(MessageId, Vec<StoredEvent>)>, HistoryError> {
+    ) -> Result<Option<(MessageId, Vec<StoredEvent>)>, RedisStateError> {
         let mut read = redis::pipe();
         read.cmd("HGETALL").arg(key);
         let (fields,): (Fields,) = self.inner.link.run(&read).await?;
@@ -83,6 +87,6 @@ impl History {
     }
 }
 
-fn parse<T: FromRedisValue>(reply: &Value) -> Result<T, HistoryError> {
-    T::from_redis_value_ref(reply).map_err(|error| HistoryError::Failed(error.into()))
+fn parse<T: FromRedisValue>(reply: &Value) -> Result<T, RedisStateError> {
+    T::from_redis_value_ref(reply).map_err(|error| RedisStateError::Failed(error.into()))
 }

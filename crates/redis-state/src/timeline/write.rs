@@ -8,7 +8,7 @@ use redis::{Cmd, Pipeline};
 use super::encoding::{self, Fields, MESSAGE};
 use super::{KEPT_AT_EACH_END, TimelineEntry, early};
 use crate::completion::milliseconds;
-use crate::{History, HistoryError};
+use crate::{History, RedisStateError};
 
 /// The entries per pipeline. Small enough for Redis to respond well within the timeout.
 const ENTRIES_PER_PIPELINE: usize = 250;
@@ -20,7 +20,7 @@ impl History {
     /// Writes `entries`. Idempotent, except that it renews their TTL.
     ///
     /// After an error some entries may be written; write all again.
-    pub async fn append(&self, entries: &[TimelineEntry]) -> Result<(), HistoryError> {
+    pub async fn append(&self, entries: &[TimelineEntry]) -> Result<(), RedisStateError> {
         let mut sorted: Vec<&TimelineEntry> = entries.iter().collect();
         sorted.sort_by_key(|entry| (entry.message, entry.job, entry.attempt));
         for part in sorted.chunks(ENTRIES_PER_PIPELINE) {
@@ -29,7 +29,7 @@ impl History {
         Ok(())
     }
 
-    async fn append_part(&self, sorted: &[&TimelineEntry]) -> Result<(), HistoryError> {
+    async fn append_part(&self, sorted: &[&TimelineEntry]) -> Result<(), RedisStateError> {
         let mut commands = redis::pipe();
         let mut long = Vec::new();
         let mut early_by_job = Vec::new();
@@ -88,7 +88,7 @@ impl History {
     async fn record_early<'a>(
         &self,
         jobs: Vec<&'a [&'a TimelineEntry]>,
-    ) -> Result<Vec<&'a [&'a TimelineEntry]>, HistoryError> {
+    ) -> Result<Vec<&'a [&'a TimelineEntry]>, RedisStateError> {
         let key =
             |job: &&[&TimelineEntry]| self.inner.keys.early_events(&job[0].tenant, job[0].job);
         let keys: Vec<String> = jobs.iter().map(key).collect();
@@ -155,7 +155,7 @@ impl History {
     }
 
     /// Deletes the middle of a job's timeline.
-    async fn trim(&self, key: &str) -> Result<(), HistoryError> {
+    async fn trim(&self, key: &str) -> Result<(), RedisStateError> {
         let Some((_, events)) = self.stored(key).await? else {
             return Ok(());
         };

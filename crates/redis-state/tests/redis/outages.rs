@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use model::JobId;
-use redis_state::{History, HistoryError, Settings};
+use redis_state::{History, RedisStateError, Settings};
 
 use crate::server::RedisServer;
 
@@ -29,7 +29,7 @@ async fn wait_for_redis(history: &History) {
 
 /// Whether a call fails when it is first polled, so without waiting for the network or a timer.
 fn fails_without_waiting(history: &History) -> bool {
-    matches!(history.done(JobId::fresh()).now_or_never(), Some(Err(HistoryError::Unavailable)))
+    matches!(history.done(JobId::fresh()).now_or_never(), Some(Err(RedisStateError::Unavailable)))
 }
 
 #[tokio::test]
@@ -49,7 +49,7 @@ async fn a_killed_redis_is_found_again_when_it_returns() {
     wait_for_redis(&history).await;
     server.kill();
     assert!(history.done(JobId::fresh()).await.is_err());
-    assert!(matches!(history.done(JobId::fresh()).await, Err(HistoryError::Unavailable)));
+    assert!(matches!(history.done(JobId::fresh()).await, Err(RedisStateError::Unavailable)));
     server.launch();
     wait_for_redis(&history).await;
 }
@@ -60,7 +60,7 @@ async fn a_frozen_redis_delays_one_call() {
     let history = history(&server);
     wait_for_redis(&history).await;
     server.freeze();
-    assert!(matches!(history.done(JobId::fresh()).await, Err(HistoryError::Timeout)));
+    assert!(matches!(history.done(JobId::fresh()).await, Err(RedisStateError::Timeout)));
     assert!(fails_without_waiting(&history));
     server.thaw();
     wait_for_redis(&history).await;
@@ -77,5 +77,5 @@ async fn callers_that_come_before_the_first_connection_share_it() {
 #[test]
 fn a_malformed_redis_address_is_refused() {
     let refused = History::connect("not an address", Settings::default());
-    assert!(matches!(refused, Err(HistoryError::Address(_))));
+    assert!(matches!(refused, Err(RedisStateError::Address(_))));
 }

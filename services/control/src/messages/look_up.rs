@@ -4,7 +4,7 @@ use access::refusal::violations::status;
 use model::{DirectoryRecord, JobId, MessageId, Tenant};
 use prost::Message as _;
 use records::Directory;
-use redis_state::{History, HistoryError};
+use redis_state::{History, RedisStateError};
 use tonic::{Code, Status};
 
 use super::history_unavailable;
@@ -53,7 +53,7 @@ async fn find(
     history: &History,
     tenant: &Tenant,
     id: MessageId,
-) -> Result<Option<MessageJobs>, HistoryError> {
+) -> Result<Option<MessageJobs>, RedisStateError> {
     let jobs = history.jobs(tenant, id).await?;
     if jobs.len() > 1 || history.job(tenant, jobs[0]).await?.is_some() {
         return Ok(Some(MessageJobs { message: id, jobs }));
@@ -68,7 +68,7 @@ async fn any_event(
     history: &History,
     tenant: &Tenant,
     jobs: &[JobId],
-) -> Result<Option<api::v1::Event>, HistoryError> {
+) -> Result<Option<api::v1::Event>, RedisStateError> {
     for job in jobs {
         if let Some(timeline) = history.job(tenant, *job).await? {
             let mut events = timeline.events.into_iter();

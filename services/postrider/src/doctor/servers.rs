@@ -6,7 +6,7 @@ use cli::untrusted_certificate::{explain, refused_certificate};
 use queue::{ClusterStatus, Queue, ReplicaStatus, SetupError};
 use records::problems::kinds;
 use records::problems::words::{percent, sentence};
-use redis_state::{History, HistoryError, Persistence};
+use redis_state::{History, Persistence, RedisStateError};
 
 use super::{Finding, FindingSeverity};
 use crate::config::Config;
@@ -180,7 +180,7 @@ pub(super) async fn redis(config: &Config) -> Vec<Finding> {
 
 /// The persistence settings of Redis. Uses a new connection, because only the first call that fails gets the underlying
 /// error.
-async fn persistence(url: &str) -> Result<Persistence, HistoryError> {
+async fn persistence(url: &str) -> Result<Persistence, RedisStateError> {
     let settings = redis_state::Settings {
         connect_timeout: REDIS_TIMEOUT,
         deadline: REDIS_TIMEOUT,
@@ -189,7 +189,7 @@ async fn persistence(url: &str) -> Result<Persistence, HistoryError> {
     History::connect(url, settings)?.persistence().await
 }
 
-fn redis_failed(config: &Config, error: &HistoryError) -> Finding {
+fn redis_failed(config: &Config, error: &RedisStateError) -> Finding {
     let address = address(&config.redis.url);
     if let Some((problem, remedy)) = refused_certificate(error).map(explain) {
         let found = format!("the certificate of {address} is not trusted: {problem}");
