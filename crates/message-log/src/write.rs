@@ -194,7 +194,7 @@ impl Writer {
     }
 }
 
-/// Waits for the writer's transaction, and excludes its next one until `transaction` ends. Whoever changes rows of
+/// Waits for the writer's transaction, and excludes its next one until `transaction` ends. Code that changes rows of
 /// `mail` needs this.
 pub(crate) async fn lock(transaction: &Transaction<'_>) -> Result<(), LogError> {
     let lock = AdvisoryLock::Mail.statement("pg_advisory_xact_lock");

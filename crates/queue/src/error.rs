@@ -249,8 +249,8 @@ pub enum SetupError {
     },
     /// The streams' limits do not fit into a server's storage.
     #[error(
-        "nats.event_bytes ({events}) is more than a quarter of the smallest nats-server's file storage, which is \
-         {quarter}: lower it, or raise max_file_store in every server's jetstream block, where its disk is larger"
+        "nats.event_bytes ({events}) is more than {quarter}, a quarter of the smallest nats-server's file \
+         storage; lower it, or raise max_file_store in every server's jetstream block if the disks have room"
     )]
     OverBudget {
         /// The storage limit for events.

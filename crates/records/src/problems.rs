@@ -86,7 +86,7 @@ impl Problems {
         self.0.board.lock().remedies = remedies;
     }
 
-    /// A reporter for what only this process may see. Other processes are told.
+    /// A reporter for what only this process may see. Its problems are published to the other processes.
     pub fn reporter(&self) -> Reporter {
         Reporter { board: Arc::downgrade(&self.0.board), origin: Origin::Check(Uuid::now_v7()) }
     }

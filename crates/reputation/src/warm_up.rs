@@ -61,7 +61,7 @@ pub struct WarmUp {
     providers: BTreeMap<String, Progress>,
 }
 
-/// A change of stage at one provider that operators are told about.
+/// A change of stage at one provider that is reported to operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// The [`provider_group`].

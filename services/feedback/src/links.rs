@@ -92,7 +92,7 @@ pub async fn redirect_without_queue(
     tokio::time::sleep(QUEUE_PATIENCE).await;
     let listener = bind_web(config, &Ports::default()).await?;
     tracing::warn!(
-        "tracked links redirect without the queue: nothing is recorded, and no tenant is blocked"
+        "queue is unreachable: links redirect, even blocked ones, and clicks are not recorded"
     );
     let later = async || (StatusCode::SERVICE_UNAVAILABLE, "Please try again in a minute.\n");
     let router = router(keys, metrics, None).fallback(later);

@@ -173,7 +173,7 @@ impl Feedback {
             tracing::warn!(%busy, "feedback stopped at its deadline");
         }
         if let Err(busy) = background.finish(config.drain_deadline).await {
-            tracing::warn!(%busy, "events may not all be recorded, their reports are read again");
+            tracing::warn!(%busy, "some events may be unrecorded at shutdown; their reports will be read again");
         }
         tasks.failure().or(background.failure()).map_or(Ok(()), Err)
     }

@@ -69,7 +69,9 @@ impl Reader {
             config.mailsim.record = Some(self.inbox.path().to_owned());
         });
         // Feedback may be slow to start on a busy machine.
-        setup.allowing("tracked links redirect without the queue: nothing is recorded, and no tenant is blocked")
+        setup.allowing(
+            "queue is unreachable: links redirect, even blocked ones, and clicks are not recorded",
+        )
     }
 
     /// The messages that have arrived so far.

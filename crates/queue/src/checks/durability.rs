@@ -117,7 +117,7 @@ pub(crate) async fn check(settings: &Settings) -> Result<ClusterStatus, SetupErr
     collector.into_status()
 }
 
-/// Collects the answers of the servers.
+/// Collects the servers' responses.
 #[derive(Debug, Default)]
 struct Collector {
     status: ClusterStatus,

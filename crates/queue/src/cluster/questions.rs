@@ -19,7 +19,7 @@ const SUBJECT: &str = "workers";
 /// How long to wait for a busy or dead worker. Most answer in a few milliseconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The headers of an answer: the worker's id, the live workers that it knows, and the number of
+/// The headers of a response: the worker's id, the live workers that it knows, and the number of
 /// parts.
 const WORKER: &str = "Postrider-Worker";
 const ALIVE: &str = "Postrider-Workers";
@@ -104,7 +104,7 @@ async fn reply(
     Ok(())
 }
 
-/// Collects the answers, and tracks which are missing.
+/// Collects the responses, and tracks which are missing.
 #[derive(Debug, Default)]
 struct Collector {
     parts: Vec<Bytes>,

@@ -28,7 +28,7 @@ const TOLERANCE: SignedDuration = SignedDuration::from_secs(2);
 /// The part of a stream's description that matters here.
 #[derive(Deserialize)]
 struct StreamInfo {
-    /// The server's time when it answered. Missing if the answer is an error.
+    /// The server's time when it responded. Missing if the response is an error.
     ts: Option<Timestamp>,
 }
 

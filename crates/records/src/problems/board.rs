@@ -27,7 +27,7 @@ pub(super) enum Origin {
     Check(Uuid),
     /// Another process.
     Process(String),
-    /// A check of this process, whose problems no other process is told.
+    /// A check of this process, whose problems are not published to other processes.
     Local(Uuid),
 }
 
@@ -141,7 +141,7 @@ impl ProblemAggregator {
         self.sorted(|_| true)
     }
 
-    /// The causes that other processes are told.
+    /// The causes that are published to other processes.
     pub(super) fn to_report(&self) -> Vec<Problem> {
         self.sorted(|origin| matches!(origin, Origin::Check(_)))
     }

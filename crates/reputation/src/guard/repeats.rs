@@ -13,7 +13,7 @@ use super::{Counts, Mail};
 
 /// A recipient who has complained still gets transactional mail, and can complain about each message.
 const AFTER_COMPLAINT: Duration = Duration::from_secs(7 * 24 * 3600);
-/// After this time a dead address is suppressed. Whoever still sends to it has removed the suppression.
+/// After this time a dead address is suppressed. A tenant that still sends to it has removed the suppression.
 const AFTER_DEAD_ADDRESS: Duration = Duration::from_secs(60);
 /// The maximum number of recipients. At the limit, the set is cleared.
 const MAX_RECIPIENTS: usize = 200_000;

@@ -18,7 +18,7 @@ const BLOCKS_IN_A_ROW: u64 = 5;
 /// Where providers share a state, at most this many blocks a day count per domain. So two domains
 /// cannot lower the stage.
 const BLOCKS_PER_DOMAIN: u8 = 2;
-/// If more domains than this block on one day, all blocks of the further ones count.
+/// The number of blocking domains that are tracked per day. [`BLOCKS_PER_DOMAIN`] does not apply to further ones.
 const MAX_BLOCKING_DOMAINS: usize = 64;
 /// The stage drops by one after each such number of days without mail.
 const IDLE_DAYS: u32 = 7;

@@ -13,7 +13,7 @@ pub enum Stage {
     Hello,
     /// In answer to STARTTLS.
     StartTls,
-    /// In place of the TLS handshake, after the answer to STARTTLS.
+    /// In place of the TLS handshake, after the reply to STARTTLS.
     Handshake,
     /// In answer to MAIL.
     Mail,

@@ -197,7 +197,7 @@ impl Jobs {
         };
         let should_be_queued = held.is_none() && !last.kind.is_terminal();
         let pending = if should_be_queued { self.publisher.find_waiting(job).await? } else { None };
-        // Without workers, the answer does not depend on it.
+        // Without workers, the response does not depend on it.
         let is_missing = should_be_queued
             && pending.is_none()
             && reports.workers > 0

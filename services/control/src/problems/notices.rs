@@ -173,7 +173,7 @@ impl Notifier {
             }
         }
         for symptom in &list.symptoms {
-            // The operator is told of the cause.
+            // The operator is notified of the cause.
             for tenant in self.readers(channel, symptom).into_iter().filter(|it| !it.is_operator())
             {
                 readers.entry(tenant).or_default().push(api::problem_to_wire(symptom));

@@ -41,7 +41,7 @@ const MAX_IN_PROGRESS: usize = 256;
 pub(crate) const BATCH_LIMIT: usize = 500;
 /// The largest response that gRPC clients read by default, in bytes.
 const ANSWER_LIMIT: usize = 4 << 20;
-/// The estimated size of an answer: for each recipient, without its address, and for each message,
+/// The estimated size of a response: for each recipient, without its address, and for each message,
 /// with its Message-ID and a possible error text.
 const ANSWER_BYTES_PER_RECIPIENT: usize = 48;
 const ANSWER_BYTES_PER_MESSAGE: usize = 1400;
