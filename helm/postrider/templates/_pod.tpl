@@ -130,6 +130,7 @@ spec:
 
 {{/* What all containers with Postrider's image have in common. */}}
 {{- define "postrider.container" -}}
+{{- if contains ":" (base .Values.image.repository) }}{{ fail "image.repository must not have a tag or a digest: set image.tag or image.digest" }}{{ end -}}
 image: {{ include "postrider.image" (dict "root" . "image" .Values.image.repository) }}{{ with .Values.image.digest }}@{{ . }}{{ else }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ end }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
