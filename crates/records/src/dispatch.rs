@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use queue::{BucketName, BucketUpdate, Listing};
 
-/// The cache of one kind.
+/// The cache of one kind of record, with its type erased.
 pub(crate) trait KindCache: Send + Sync {
     /// Applies a change if `key` is of this kind, and returns whether it is. `None` removes the record.
     fn apply_change(&self, key: &str, revision: u64, bytes: Option<&Bytes>) -> bool;

@@ -1,7 +1,7 @@
 //! Parses complaints: ARF (RFC 5965), and Hotmail's own format.
 
 use crate::fields::{FieldGroup, groups, strip_type};
-use crate::mentions::receiver;
+use crate::mentions::recipient_in_received;
 use crate::parts::Parts;
 use crate::{Complaint, Kind, address};
 
@@ -27,7 +27,7 @@ pub(crate) fn read(parts: &Parts) -> Option<Kind> {
     ];
     let named = named.iter().flatten().map(|value| strip_type(value));
     let recipient = named.filter_map(address::first).map(str::to_owned).next();
-    let recipient = recipient.or_else(|| receiver(&parts.original));
+    let recipient = recipient.or_else(|| recipient_in_received(&parts.original));
     Some(Kind::Complaint(Complaint {
         feedback_type,
         recipient: recipient.filter(|address| !is_redacted(address)),

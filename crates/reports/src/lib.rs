@@ -18,6 +18,7 @@ mod address;
 mod automatic;
 mod complaint;
 mod diagnostic_text;
+mod dsn;
 mod fields;
 mod free_form;
 mod headers;
@@ -27,7 +28,6 @@ mod parts;
 mod recipient;
 mod report;
 mod stack;
-mod standard;
 mod text;
 mod wording;
 

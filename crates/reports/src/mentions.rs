@@ -203,12 +203,12 @@ fn original_recipients(original: &Headers) -> Vec<String> {
     let mut to = address::in_line(&to).map(|found| found.address.to_owned());
     match (to.next(), to.next()) {
         (Some(to), None) => vec![to],
-        _ => receiver(original).into_iter().collect(),
+        _ => recipient_in_received(original).into_iter().collect(),
     }
 }
 
 /// The recipient in the original's Received field (RFC 5321 section 4.4).
-pub(crate) fn receiver(original: &Headers) -> Option<String> {
+pub(crate) fn recipient_in_received(original: &Headers) -> Option<String> {
     original.all("received").find_map(|received| {
         let (_, recipient) = received.split_once(" for <")?;
         address::first(recipient).map(str::to_owned)

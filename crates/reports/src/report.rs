@@ -3,9 +3,7 @@
 use std::borrow::Cow;
 
 use crate::parts::Parts;
-use crate::{
-    Headers, Recipient, automatic, complaint, free_form, notice, standard, with_stack_for,
-};
+use crate::{Headers, Recipient, automatic, complaint, dsn, free_form, notice, with_stack_for};
 
 /// A parsed report.
 #[derive(Debug, Clone)]
@@ -75,7 +73,7 @@ pub fn read(mail: &[u8]) -> Report {
             text: String::new(),
         };
     };
-    let kind = standard::read(&parts)
+    let kind = dsn::read(&parts)
         .or_else(|| complaint::read(&parts))
         .or_else(|| notice::read(&parts))
         .or_else(|| automatic::detect_by_markers(&parts))

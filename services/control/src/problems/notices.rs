@@ -162,26 +162,27 @@ impl Notifier {
         if list.setup_steps.is_some() {
             return None;
         }
-        let mut readers: HashMap<Tenant, Vec<Problem>> = HashMap::new();
+        let mut by_tenant: HashMap<Tenant, Vec<Problem>> = HashMap::new();
         for (key, _) in self.ledgers.list(&format!("{channel}.")) {
             let tenant = key.split_once('.').and_then(|(_, name)| name.parse().ok());
-            readers.extend(tenant.map(|tenant| (tenant, Vec::new())));
+            by_tenant.extend(tenant.map(|tenant| (tenant, Vec::new())));
         }
         for problem in &list.current {
-            for tenant in self.readers(channel, problem) {
-                readers.entry(tenant).or_default().push(api::problem_to_wire(problem));
+            for tenant in self.tenants_to_notify(channel, problem) {
+                by_tenant.entry(tenant).or_default().push(api::problem_to_wire(problem));
             }
         }
         for symptom in &list.symptoms {
             // The operator is notified of the cause.
-            for tenant in self.readers(channel, symptom).into_iter().filter(|it| !it.is_operator())
+            for tenant in
+                self.tenants_to_notify(channel, symptom).into_iter().filter(|it| !it.is_operator())
             {
-                readers.entry(tenant).or_default().push(api::problem_to_wire(symptom));
+                by_tenant.entry(tenant).or_default().push(api::problem_to_wire(symptom));
             }
         }
-        let first = (Tenant::operator(), readers.remove(&Tenant::operator()).unwrap_or_default());
+        let first = (Tenant::operator(), by_tenant.remove(&Tenant::operator()).unwrap_or_default());
         let list = &*list;
-        let updates = stream::iter([first].into_iter().chain(readers));
+        let updates = stream::iter([first].into_iter().chain(by_tenant));
         let updates =
             updates.map(|(tenant, problems)| self.update(channel, tenant, problems, list));
         let results: Vec<_> = updates.buffer_unordered(CONCURRENCY).collect().await;

@@ -77,7 +77,7 @@ pub struct Nats(Settings, Lanes);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lanes {
     Configured,
-    /// A queue with one lane keeps it. Any other gets [`CLUSTER_LANES`].
+    /// One lane if the existing queue has one, and otherwise [`CLUSTER_LANES`].
     Automatic,
     /// Like `Automatic`, but a new queue gets one lane.
     OneMachine,

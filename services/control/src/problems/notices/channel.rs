@@ -58,7 +58,7 @@ impl fmt::Display for Channel {
 
 impl Notifier {
     /// The tenants that are notified of `problem` on `channel`.
-    pub(super) fn readers(&self, channel: Channel, problem: &Problem) -> Vec<Tenant> {
+    pub(super) fn tenants_to_notify(&self, channel: Channel, problem: &Problem) -> Vec<Tenant> {
         let owner = problem.tenant.clone();
         let operator = Tenant::operator();
         if channel.is_subject_of(problem) {
