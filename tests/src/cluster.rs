@@ -15,13 +15,13 @@ use mailsim::ledger::{self, Entry};
 use model::ByteSize;
 use postrider::config::{Nats, RawConfig, RawNats};
 use postrider::local::{
-    Child, NatsServer, PostgresServer, Service, Stack, StackOptions, SyncInterval,
+    Child, NatsServer, PostgresServer, Service, Stack, StackOptions, SyncInterval, free_ports,
 };
 use queue::LaneMap;
 use tempfile::TempDir;
 
 use self::world::world;
-use crate::{Api, Arrivals, PATIENCE, Verbs, eventually, sized};
+use crate::{Api, Arrivals, PATIENCE, Routes, Verbs, eventually, sized};
 
 /// The admin key of a cluster that is [`administered`](Setup::administered).
 pub const ADMIN_KEY: &str = "the admin key of all tests";
@@ -36,6 +36,7 @@ pub struct Setup {
     may_say_anything: bool,
     sync: SyncInterval,
     nodes: usize,
+    routes: Option<Vec<Vec<SocketAddr>>>,
     stores: Vec<PathBuf>,
     redis_store: Option<PathBuf>,
     max_file: Option<ByteSize>,
@@ -56,6 +57,7 @@ impl Setup {
             may_say_anything: false,
             sync: SyncInterval::Always,
             nodes: 1,
+            routes: None,
             stores: Vec::new(),
             redis_store: None,
             max_file: None,
@@ -121,6 +123,12 @@ impl Setup {
     pub fn on_three_nodes(mut self) -> Self {
         self.nodes = 3;
         self.config.nats.ordered_disks = true;
+        self
+    }
+
+    /// The nats-servers reach each other only through `routes`.
+    pub fn routed_through(mut self, routes: &Routes) -> Self {
+        self.routes = Some(routes.addresses());
         self
     }
 
@@ -205,7 +213,9 @@ impl Setup {
             std::os::unix::fs::symlink(store, &link).context("point to the store")?;
         }
         if self.nodes > 1 {
-            return NatsServer::start_cluster(dir, self.sync, self.nodes).await;
+            let direct = vec![free_ports(self.nodes)?; self.nodes];
+            let routes = self.routes.as_ref().unwrap_or(&direct);
+            return NatsServer::start_cluster(dir, self.sync, routes).await;
         }
         let server = match self.max_file {
             Some(max_file) => NatsServer::start_with_max_file(dir, max_file).await?,

@@ -3,6 +3,7 @@
 pub(crate) mod disk;
 pub(crate) mod redis;
 pub(crate) mod relay;
+pub(crate) mod routes;
 
 use std::str::FromStr;
 use std::time::Duration;

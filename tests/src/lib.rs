@@ -36,6 +36,7 @@ pub use self::fault::redis::{
     completions, configure, evaluate, evict_above, flush_all, limit_memory, overwrite, replace, set,
 };
 pub use self::fault::relay::Relay;
+pub use self::fault::routes::Routes;
 pub use self::fault::{backlog, messages, moments, number, patience, sized, standstill};
 pub use self::mail::odd::odd_message;
 pub use self::mail::strings::{around, canonical, line_ends_and_dots};

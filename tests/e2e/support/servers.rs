@@ -97,7 +97,7 @@ async fn reported(cluster: &Cluster) -> anyhow::Result<Option<Vec<String>>> {
 }
 
 /// Waits until server `number` has caught up.
-async fn healthy(cluster: &mut Cluster, number: usize) -> anyhow::Result<()> {
+pub(crate) async fn healthy(cluster: &mut Cluster, number: usize) -> anyhow::Result<()> {
     let address = cluster.stack()?.nats()[number].monitor.replace("http://", "");
     eventually("the nats-server is healthy", PATIENCE, async || {
         Ok(matches!(get(&address, "/healthz").await, Ok((200, _))).then_some(()))

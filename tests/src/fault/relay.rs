@@ -1,6 +1,7 @@
-//! A relay in front of a server, which a test can cut and restore.
+//! A relay in front of a server, which a test can cut, stall and restore.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 
 use anyhow::Context as _;
 use tokio::io::copy_bidirectional;
@@ -12,8 +13,15 @@ use tokio::task::JoinSet;
 #[derive(Debug)]
 pub struct Relay {
     address: SocketAddr,
-    is_cut: watch::Sender<bool>,
+    state: watch::Sender<State>,
     _passing: JoinSet<()>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Open,
+    Stalled,
+    Cut,
 }
 
 impl Relay {
@@ -21,16 +29,16 @@ impl Relay {
     pub async fn before(server: &str) -> anyhow::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
         let address = listener.local_addr().context("listen")?;
-        let (is_cut, cut) = watch::channel(false);
+        let (state, states) = watch::channel(State::Open);
         let server = server.to_owned();
         let mut relaying = JoinSet::new();
         relaying.spawn(async move {
             let mut passing = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                passing.spawn(pass(client, server.clone(), cut.clone()));
+                passing.spawn(pass(client, server.clone(), states.clone()));
             }
         });
-        Ok(Self { address, is_cut, _passing: relaying })
+        Ok(Self { address, state, _passing: relaying })
     }
 
     /// Where it listens.
@@ -40,24 +48,38 @@ impl Relay {
 
     /// Breaks every connection, and each that is made from now on.
     pub fn cut(&self) {
-        self.is_cut.send_replace(true);
+        self.state.send_replace(State::Cut);
     }
 
-    /// Forwards new connections again.
+    /// Forwards nothing, and closes nothing. Over TCP, this is how dropped packets look to both sides.
+    pub fn stall(&self) {
+        self.state.send_replace(State::Stalled);
+    }
+
+    /// Forwards again, also what a stall has held back.
     pub fn restore(&self) {
-        self.is_cut.send_replace(false);
+        self.state.send_replace(State::Open);
     }
 }
 
 /// Forwards one connection until either side closes it or it is cut.
-async fn pass(mut client: TcpStream, server: String, mut cut: watch::Receiver<bool>) {
-    let passing = async {
+async fn pass(mut client: TcpStream, server: String, mut states: watch::Receiver<State>) {
+    let mut passing = pin!(async {
         let mut upstream = TcpStream::connect(server).await?;
+        upstream.set_nodelay(true)?;
+        client.set_nodelay(true)?;
         copy_bidirectional(&mut client, &mut upstream).await
-    };
-    tokio::select! {
-        biased;
-        _ = cut.wait_for(|is_cut| *is_cut) => {}
-        _ = passing => {}
+    });
+    loop {
+        let state = *states.borrow_and_update();
+        if state == State::Cut {
+            return;
+        }
+        tokio::select! {
+            biased;
+            Ok(()) = states.changed() => {}
+            _ = &mut passing, if state == State::Open => return,
+            else => return,
+        }
     }
 }

@@ -12,7 +12,6 @@ use tokio::process::Command;
 
 use super::child::Child;
 use super::disk;
-use super::ports::free_ports;
 use super::programs::{self, Search};
 use super::secrets::random_key;
 
@@ -130,17 +129,17 @@ impl NatsServer {
         Self::start_as(Setup::new(dir, SyncInterval::Always, Some(max_file))?).await
     }
 
-    /// Starts a cluster of `nodes`, each with its data in a directory `node-<number>` below `dir`.
+    /// Starts a cluster, each node with its data in a directory `node-<number>` below `dir`. Node `a` reaches node `b` at
+    /// `routes[a][b]`, and listens at `routes[a][a]`.
     pub async fn start_cluster(
         dir: &Path,
         interval: SyncInterval,
-        nodes: usize,
+        routes: &[Vec<SocketAddr>],
     ) -> anyhow::Result<Vec<Self>> {
-        let routes = free_ports(nodes)?;
         let mut servers = Vec::new();
-        for number in 0..nodes {
-            let mut setup = Setup::new(&node_dir(dir, nodes, number), interval, None)?;
-            setup.cluster = Some((number, routes.clone()));
+        for (number, own) in routes.iter().enumerate() {
+            let mut setup = Setup::new(&node_dir(dir, routes.len(), number), interval, None)?;
+            setup.cluster = Some((number, own.clone()));
             servers.push(Self::start_as(setup).await?);
         }
         Ok(servers)
@@ -344,8 +343,9 @@ impl Setup {
         };
         let others: Vec<String> =
             routes.iter().map(|route| format!("\"nats://{route}\"")).collect();
+        // Nothing listens at the advertised address. Otherwise gossip would lead the servers around a test's relays.
         format!(
-            "cluster {{ name: postrider, listen: \"{}\", routes: [{}], ping_interval: 2s }}\n",
+            "cluster {{ name: postrider, listen: \"{}\", advertise: \"127.0.0.1:1\", routes: [{}], ping_interval: 2s }}\n",
             routes[*number],
             others.join(", ")
         )
