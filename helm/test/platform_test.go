@@ -145,6 +145,16 @@ func TestNATSServersHaveTheirOwnNodes(t *testing.T) {
 	}
 }
 
+// A single server that cannot write fails only the full health check. In a cluster, that check also fails without a quorum.
+func TestNATSIsRestartedAfterAFullDisk(t *testing.T) {
+	for values, want := range map[string]string{"": "/healthz", "nats: { replicas: 3 }": "/healthz?js-enabled-only=true"} {
+		probe := workloadNamed(t, mustRender(t, values), "postrider-nats").template.Spec.Containers[0].LivenessProbe
+		if probe.HTTPGet.Path != want {
+			t.Errorf("with %q, the liveness probe requests %s, want %s", values, probe.HTTPGet.Path, want)
+		}
+	}
+}
+
 // The chart has copies, because a folder with links to the outside cannot be copied.
 func TestFilesAreCurrentCopies(t *testing.T) {
 	for original, duplicate := range map[string]string{"grafana": "dashboards", "prometheus/postrider.rules.yaml": "rules.yaml"} {

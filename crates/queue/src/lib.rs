@@ -33,7 +33,7 @@ mod replicas;
 mod settings;
 mod stores;
 
-pub use checks::durability::ClusterStatus;
+pub use checks::durability::{ClusterStatus, write_error};
 pub use checks::replicas::ReplicaStatus;
 pub use cluster::heartbeats::Running;
 pub use cluster::members::Members;

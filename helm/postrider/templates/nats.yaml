@@ -141,8 +141,11 @@ spec:
           readinessProbe:
             httpGet: { path: "/healthz?js-server-only=true", port: monitor }
             periodSeconds: 5
+          # After its disk was full, a server writes nothing until it is restarted. In a cluster it turns JetStream off.
+          # A single server fails only the full check, which in a cluster would also depend on the other servers.
           livenessProbe:
-            httpGet: { path: "/healthz?js-enabled-only=true", port: monitor }
+            httpGet: { path: "/healthz{{ if $isCluster }}?js-enabled-only=true{{ end }}", port: monitor }
+            timeoutSeconds: 5
             periodSeconds: 10
             failureThreshold: 6
           {{- if $isCluster }}

@@ -7,6 +7,7 @@ pub(crate) mod certificate;
 mod child;
 pub(crate) mod disk;
 mod embedded;
+mod full_disk;
 pub(crate) mod nats;
 mod playground;
 mod ports;
@@ -19,6 +20,7 @@ mod stack;
 
 pub use child::Child;
 pub use embedded::Embedded;
+pub(crate) use full_disk::SupervisedNats;
 pub use nats::{NatsServer, SyncInterval};
 pub(crate) use playground::Playground;
 pub use ports::{free_port, free_ports};

@@ -291,6 +291,12 @@ async fn services(
 ) -> anyhow::Result<()> {
     let background = Tasks::with_own_shutdown(&shutdown);
     let services = Tasks::new(shutdown.clone());
+    // Before the queue is set up, which needs a server that can write.
+    if let Some(nats) = installation::supervised_nats(&config) {
+        background.spawn_until_shutdown("restart NATS after a full disk", async move {
+            match nats.restart_after_full_disk().await {}
+        });
+    }
     let queue = deps::queue(&config, &background, &shutdown).await?;
     let records = Records::new(&queue, &background, &shutdown);
     let run = machine::begin_run("all", &records, &background);

@@ -117,6 +117,13 @@ pub(crate) async fn check(settings: &Settings) -> Result<ClusterStatus, SetupErr
     collector.into_status()
 }
 
+/// Why the server at `monitor` cannot write. `None` if it can, or if it does not respond.
+pub async fn write_error(monitor: &str) -> Option<String> {
+    let address = addresses(monitor).await.ok()?.into_iter().next()?;
+    let health = answer_of(monitor, get(address, "/healthz")).await.ok()?;
+    parse::<Healthz>(monitor, &health).ok()?.write_error()
+}
+
 /// Collects the servers' responses.
 #[derive(Debug, Default)]
 struct Collector {

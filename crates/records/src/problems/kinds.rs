@@ -95,8 +95,8 @@ kinds! {
     DISK_FULL = outage("disk_full", 0,
         "No nats-server can write, because its disk is full or broken.",
         "New mail is refused, and waiting mail is not sent.",
-        "Free space on the disk, and then restart the nats-server: `systemctl restart postrider-nats` if you installed with `postrider init`. \
-         On Kubernetes, delete its pod. With `--embedded`, restart Postrider.");
+        "Free space on the disk, or repair it. If the problem is still listed a minute later, restart the nats-server: \
+         `systemctl restart postrider-nats` if you installed with `postrider init`. On Kubernetes, delete its pod. With `--embedded`, restart Postrider.");
     QUEUE_UNAVAILABLE = outage("queue_unavailable", 30,
         "A nats-server is connected, but JetStream does not respond.",
         "New mail is refused, and waiting mail is not sent.",

@@ -101,6 +101,11 @@ impl Nats {
         Ok(if has_one { 1 } else { self.0.lanes })
     }
 
+    /// The servers' monitoring endpoints.
+    pub(crate) fn monitors(&self) -> &[String] {
+        &self.0.monitors
+    }
+
     /// Whether servers may acknowledge writes before they are synced to disk.
     pub fn acks_before_sync(&self) -> bool {
         self.0.sync == SyncPolicy::AllowLazy

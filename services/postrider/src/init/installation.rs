@@ -8,8 +8,9 @@ use records::problems::kinds::{self, Kind};
 use super::compose::COMPOSE;
 use super::machine::{NATS_DIR, POSTGRES_DIR, REDIS_DIR};
 use super::plan::{ADMIN_KEY, NATS_CONFIG};
+use super::units::NATS_PID_FILE;
 use crate::config::Config;
-use crate::local::{nats, postgres, redis};
+use crate::local::{SupervisedNats, nats, postgres, redis};
 
 /// The kinds of problems that mean that a program of the installation does not run.
 const OUTAGES: [(&Kind, Program); 9] = [
@@ -115,6 +116,15 @@ pub(crate) fn remedies(config: &Config) -> Vec<(&'static Kind, String)> {
         .into_iter()
         .filter_map(|(kind, program)| Some((kind, program.remedy(config)?)))
         .collect()
+}
+
+/// The nats-server of the installation of `config`, if systemd runs it.
+pub(crate) fn supervised_nats(config: &Config) -> Option<SupervisedNats> {
+    let ServiceManager::Systemd { data_dir } = &config.installation.as_ref()?.manager else {
+        return None;
+    };
+    let monitor = config.nats.monitors().first()?.clone();
+    Some(SupervisedNats { dir: data_dir.join(NATS_DIR), pid_file: NATS_PID_FILE.into(), monitor })
 }
 
 #[cfg(test)]

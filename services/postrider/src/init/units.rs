@@ -18,6 +18,8 @@ pub(super) const MAIN: &str = "postrider.service";
 pub(super) const NATS: &str = "postrider-nats.service";
 pub(super) const SERVERS: [&str; 3] =
     [NATS, "postrider-redis.service", "postrider-postgres.service"];
+/// In the runtime directory of that unit.
+pub(super) const NATS_PID_FILE: &str = "/run/postrider-nats/pid";
 const BACKUP: &str = "postrider-backup.service";
 const BACKUP_TIMER: &str = "postrider-backup.timer";
 /// Every unit that an installation can have.
@@ -100,6 +102,9 @@ RequiresMountsFor={dir}
 [Service]
 Type=exec
 ExecStart={program} --config {config}
+# With this pid, Postrider restarts the server after its disk was full.
+RuntimeDirectory=postrider-nats
+ExecStartPost=-/bin/sh -c 'echo $MAINPID >{NATS_PID_FILE}'
 ReadWritePaths={dir}
 # SIGINT is the signal for a clean shutdown.
 KillSignal=SIGINT

@@ -161,7 +161,7 @@ impl Child {
 }
 
 /// The pid file of the child that writes `log`.
-fn pid_file(log: &Path) -> PathBuf {
+pub(super) fn pid_file(log: &Path) -> PathBuf {
     log.with_extension("pid")
 }
 

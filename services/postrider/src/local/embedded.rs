@@ -16,7 +16,11 @@ use rustix::fs::{FlockOperation, flock};
 use tokio::time::Instant;
 
 use super::certificate::own_certificate;
-use super::{Child, NatsServer, PostgresServer, RedisServer, disk, nats, postgres, redis, secrets};
+use super::child::pid_file;
+use super::{
+    Child, NatsServer, PostgresServer, RedisServer, SupervisedNats, disk, nats, postgres, redis,
+    secrets,
+};
 use crate::config::Config;
 
 /// After this many exits of the servers within [`EXIT_WINDOW`], they are not restarted.
@@ -101,9 +105,13 @@ impl Embedded {
         self.api_key.as_deref()
     }
 
-    /// Restarts a server when it exits. Returns an error if that happens too often.
+    /// Restarts a server when it exits, and NATS after its disk was full. Returns an error if servers exit too often.
     pub async fn supervise(&mut self) -> anyhow::Error {
+        let dir = self.dir.join("nats");
+        let pid_file = pid_file(&dir.join(nats::LOG));
+        let supervised = SupervisedNats { dir, pid_file, monitor: self.nats.monitor.clone() };
         tokio::select! {
+            never = supervised.restart_after_full_disk() => match never {},
             error = supervise_queue(&mut self.nats, &mut self.redis, &self.dir) => error,
             never = supervise_postgres(self.postgres.as_mut()) => match never {},
         }

@@ -17,7 +17,7 @@ use super::secrets::random_key;
 
 /// Long, because the server reads its whole store before it listens.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The directory of the streams, relative to the server's directory.
 const STORE: &str = "jetstream";
 /// The log file, relative to the server's directory.
