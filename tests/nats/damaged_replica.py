@@ -5,6 +5,14 @@ Usage: damaged_replica.py NATS_SERVER [--delete-consumer]
 
 Needs only Python, and the ports 14220 to 14242 on loopback. Exits with 1 if the message is lost, as with nats-server 2.15.1.
 With --delete-consumer, it applies Postrider's workaround before the leaders change, and nothing is lost.
+
+Expected: the damaged replica reports an error, and a sound one delivers all 100 messages.
+Observed: 99 are delivered, the work queue is empty on the sound servers too, and /healthz says ok.
+
+The cause, in the source of nats-server (the same in 2.15.4):
+1. msgBlock.firstMatching (filestore.go) continues after a checksum error, as if the message were deleted.
+2. So consumer.getNextMsg (consumer.go) skips it, and the replicated acknowledgement floor passes it.
+3. On a sound stream leader, consumer.checkStateForInterestStream removes every message below that floor.
 """
 
 import json
