@@ -184,16 +184,16 @@ machines() {
     local server=.tools/machines/server world=.tools/machines/world
     local install="DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends"
     has systemd-nspawn || from_debian systemd-container
-    if [ -e .tools/machines/installed ]; then return; fi
+    if [ -e .tools/machines/trixie ]; then return; fi
     has debootstrap || from_debian debootstrap
     echo "installing Debian into .tools/machines" >&2
     rm -rf .tools/machines && mkdir .tools/machines
-    debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,sudo,curl,ca-certificates,iproute2,adduser bookworm "$server" >/dev/null
+    debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,sudo,curl,ca-certificates,iproute2,adduser trixie "$server" >/dev/null
     printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$server/usr/sbin/policy-rc.d"
     cp -a "$server" "$world"
-    chroot "$server" sh -c "$install postgresql redis-server" >/dev/null
+    chroot "$server" sh -c "$install postgresql redis-server exim4-daemon-light systemd-resolved" >/dev/null
     chroot "$world" sh -c "$install postfix pebble dnsmasq-base python3-dkim python3-nacl" >/dev/null
-    touch .tools/machines/installed
+    touch .tools/machines/trixie
 }
 
 podman() {

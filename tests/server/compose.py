@@ -86,6 +86,7 @@ class Host:
 
     def build_stand_ins(self, world):
         root = world.copy_of("server")
+        (root / "etc/resolv.conf").unlink()
         shutil.copy(CHECKOUT / ".tools/bin/nats-server", root / "usr/bin")
         (root / "start-postgres").write_text(START_POSTGRES)
         (root / "start-postgres").chmod(0o755)

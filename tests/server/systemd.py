@@ -15,26 +15,30 @@ from world import AUTHORITY, CHECKOUT, HOST, World, commands, eventually, run
 
 INSTALL, INIT, SEND = commands("get-started/install.md", r"\d\. ")
 PACKAGE = INSTALL.split("./")[1]
+DISABLE_EXIM = "sudo systemctl disable --now exim4.service"
 WAITING = 10_000
 
 
 class Machine:
-    """An empty Debian with the package in root's directory."""
+    """A used Debian 13 with the package in root's directory. It bears its mail name, and runs systemd-resolved and exim."""
 
     def __init__(self, world, name):
         self.root = world.copy_of("server", name)
         built = PACKAGE.replace("amd64", {"aarch64": "arm64"}.get(platform.machine(), "amd64"))
         shutil.copy(CHECKOUT / "target/dist" / built, self.root / "root" / PACKAGE)
         (self.root / "usr/local/share/ca-certificates/pebble.crt").write_text(world.authorities)
-        (self.root / "etc/hostname").write_text("localhost\n")
+        (self.root / "etc/hostname").write_text(f"{HOST}\n")
         run(f"chroot {self.root} update-ca-certificates")
         self.group = Path(f"/sys/fs/cgroup/{world.work.name}-{name}")
+        self.boot()
+
+    def boot(self):
         self.group.mkdir()
         boot = f"""echo $$ > {self.group}/cgroup.procs
             exec systemd-nspawn --quiet --boot --directory {self.root} --register=no --keep-unit --resolv-conf=off --console=passive \\
                 --link-journal=no --network-namespace-path=/run/netns/server"""
         self.nspawn = subprocess.Popen(boot, shell=True, stdin=subprocess.DEVNULL)
-        self.pid = eventually(f"{name} boots", lambda: run(f"pgrep --parent {self.nspawn.pid} --exact systemd", check=False).stdout.strip())
+        self.pid = eventually(f"{self.root.name} boots", lambda: run(f"pgrep --parent {self.nspawn.pid} --exact systemd", check=False).stdout.strip())
         eventually("systemd runs", lambda: re.match("running|degraded", self.run("systemctl is-system-running", check=False).stdout))
 
     def run(self, line, **options):
@@ -98,17 +102,47 @@ def served_certificate(world, port="443"):
 
 def three_commands_lead_to_signed_mail_and_unsubscribe(world, machine):
     machine.run(INSTALL)
-    world.publish(machine.run(f"{INIT} --acme-directory {AUTHORITY}").stdout)
+    init = machine.run(f"{INIT} --acme-directory {AUTHORITY}")
+    assert DISABLE_EXIM in init.stderr, init.stderr
+    world.publish(init.stdout)
     eventually("the domain is verified", lambda: "verified" in machine.says("sudo postrider domain list"))
     world.wait_for_certificate()
     machine.run(SEND)
     world.unsubscribe(world.signed_mail("Hello"))
     eventually("the reader is suppressed", lambda: "ann@gmail.example" in machine.says("sudo postrider suppression list"))
     served_certificate(world, "587")
+    problems = lambda: machine.says("sudo postrider problems -o json")
+    eventually("a problem names exim", lambda: DISABLE_EXIM in problems())
+    machine.run(DISABLE_EXIM)
+    eventually("Postrider has port 25", lambda: "port_taken" not in problems())
     machine.run("sudo systemctl start postrider-backup")
     eventually("doctor finds nothing bad", lambda: machine.run("sudo postrider doctor --to gmail.example", check=False).returncode == 0)
     assert "Postrider answers on port 25" in machine.says("sudo postrider doctor --to gmail.example -o json")
     assert '{"timestamp' not in machine.run("journalctl --unit postrider").stdout
+
+
+def mail_goes_on_after_a_reboot(world, machine):
+    machine.destroy()
+    machine.boot()
+    eventually("mail is accepted", lambda: machine.run(SEND.replace("Hello", "Rebooted").replace("ann@", "joe@"), check=False).returncode == 0)
+    world.signed_mail("Rebooted")
+    assert "Postrider answers on port 25" in machine.says("sudo postrider doctor --to gmail.example -o json")
+
+
+def files_are_checked_as_the_user_of_the_services(machine):
+    """The key is where certbot has it, and then in a directory of a group that the user joins."""
+    key, check = "/etc/postrider/certificate.key", "sudo postrider all --check-config"
+    machine.run(f"groupadd certs && install -d -m 750 -g certs /etc/letsencrypt && mv {key} /etc/letsencrypt && ln -s /etc/letsencrypt/certificate.key {key}")
+    for line in check, "sudo postrider doctor --to gmail.example -o json":
+        assert "as the user postrider" in machine.says(line), line
+    machine.run(f"adduser postrider certs && {check} && mv /etc/letsencrypt/certificate.key {key}")
+
+
+def remedies_name_the_unit(machine):
+    machine.run("sudo systemctl stop postrider-redis")
+    for line in "problems", "doctor --to gmail.example":
+        eventually(f"{line} names the unit", lambda: "journalctl -u postrider-redis" in machine.says(f"sudo postrider {line} -o json"))
+    machine.run("sudo systemctl restart postrider-redis")
 
 
 def admin_keys_work_only_on_the_server(world, machine):
@@ -211,6 +245,9 @@ def a_backup_restores_on_a_new_machine(world, machine, key, link):
     (machine.root / "root/postrider.backup").write_bytes(content[:-1])
     assert "damaged" in machine.says(restore) and not (machine.root / "etc/postrider").exists()
     (machine.root / "root/postrider.backup").write_bytes(content)
+    machine.run(f"{INIT} --https own")
+    assert "postrider reset" in machine.says(restore)
+    machine.run(f"{commands('get-started/install.md', 'Start over')[0]} --yes")
     machine.run(restore)
     assert "has data" in machine.says(restore)
     # This leaves what a restore leaves if it is killed at its very end: a complete log, and unfinished records.
@@ -255,6 +292,9 @@ def main():
     machine = Machine(world, "first")
     three_commands_lead_to_signed_mail_and_unsubscribe(world, machine)
     key = machine.run("cat /etc/postrider/api-key").stdout.strip()
+    mail_goes_on_after_a_reboot(world, machine)
+    files_are_checked_as_the_user_of_the_services(machine)
+    remedies_name_the_unit(machine)
     admin_keys_work_only_on_the_server(world, machine)
     link = a_tracking_host_gets_a_certificate(world, machine, key)
     a_certificate_is_renewed_under_load(world, key)

@@ -88,12 +88,15 @@ class World:
         self.run("chown nobody /var/mail && postconf -F '*/*/chroot = n' && postfix start")
 
     def copy_of(self, system, name=None):
-        """A writable copy of one of the Debian systems, which asks our DNS."""
+        """A writable copy of one of the Debian systems, which asks our DNS. The server does so through systemd-resolved."""
         root, changes, scratch = (self.work / f"{name or system}{suffix}" for suffix in ("", ".changes", ".scratch"))
         for directory in root, changes, scratch:
             directory.mkdir()
         run(f"mount -t overlay none -o lowerdir={MACHINES / system},upperdir={changes},workdir={scratch} {root}")
-        (root / "etc/resolv.conf").write_text(f"nameserver {WORLD}\n")
+        if (root / "etc/resolv.conf").is_symlink():
+            (root / "etc/systemd/resolved.conf").write_text(f"[Resolve]\nDNS={WORLD}\n")
+        else:
+            (root / "etc/resolv.conf").write_text(f"nameserver {WORLD}\n")
         return root
 
     def run(self, line, **options):
