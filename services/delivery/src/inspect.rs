@@ -104,9 +104,8 @@ impl Inspection {
         if !question.traffic {
             survey.keep(&asked.iter().cloned().collect());
         }
-        let at_sites = survey.domains_with_provider();
         for domain in asked.into_iter().chain(survey.domains()) {
-            self.add_domain(&mut survey, domain, &at_sites);
+            self.add_domain(&mut survey, domain);
         }
         survey.into_parts(self.active_jobs(&question.job_ids), self.sites.tally())
     }
@@ -157,23 +156,21 @@ impl Inspection {
         let _ = tokio::time::timeout(LOOKUP_TIMEOUT, looking).await;
     }
 
-    /// Adds the provider of `domain`, if it is known, and its last attempts. Jobs for the domains `at_sites`
-    /// wait at a site.
-    fn add_domain(&self, survey: &mut Survey, domain: Domain, at_sites: &HashSet<Domain>) {
+    /// Adds the provider of `domain`, if it is known, and its last attempts.
+    fn add_domain(&self, survey: &mut Survey, domain: Domain) {
         let last = self.traffic.last_attempts(&domain).unwrap_or_default();
         let relay = || self.sources.pools().relay_of(&domain);
-        let route = self.routing.last_route(&domain);
-        let routed = || route.as_ref().map(|route| route.provider().clone());
+        let routed = || Some(self.routing.last_route(&domain)?.provider().clone());
         let provider = survey.provider_of(&domain).or_else(relay).or_else(routed);
         let failed = || last.failure.as_ref()?.provider.clone();
         match provider.or_else(failed) {
             Some(provider) => {
-                let is_established =
-                    route.is_some_and(|route| last.is_established(&domain, route.mx_hosts()));
-                // Mail that a reply has deferred, as for a full mailbox, does not wait for a connection.
-                let is_deferred = !at_sites.contains(&domain)
-                    && last.failure.as_ref().is_some_and(|failure| !failure.is_unreachable);
-                if is_established && !is_deferred {
+                // The current route proves nothing: the domain's owner can change it at any time.
+                let is_established = match survey.awaited_route(&domain) {
+                    Some(route) => last.is_established(&domain, route.mx_hosts()),
+                    None => last.unreachable_provider.as_ref() == Some(&provider),
+                };
+                if is_established {
                     survey.add_established(&domain, &provider);
                 }
                 survey.add_attempts(domain, provider, last);

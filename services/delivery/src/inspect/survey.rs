@@ -1,12 +1,14 @@
 //! Aggregates the data for one status response, by tenant, domain and provider.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use api::internal::{HeldJob, HeldMail, LimitedMail, ProviderTraffic, Traffic, WorkerAnswer};
 use api::v1::Limit;
 use bytes::Bytes;
 use model::{Class, Domain, Provider, Tenant, Timestamp};
 use prost::Message as _;
+use routing::Route;
 use throttle::Scope;
 
 use crate::job::duplicates::Wait;
@@ -25,6 +27,8 @@ pub(super) struct Survey {
     rows: HashMap<(Tenant, Domain), Row>,
     /// The provider of each domain.
     domain_providers: HashMap<Domain, Provider>,
+    /// The route of the site at which each domain's jobs wait.
+    awaited_routes: HashMap<Domain, Arc<Route>>,
     providers: HashMap<Provider, ProviderRow>,
     /// The last failure of each domain whose provider is unknown.
     unrouted: Vec<(Domain, String)>,
@@ -61,6 +65,7 @@ impl Survey {
             waiting += 1;
             if !self.domain_providers.contains_key(domain) {
                 self.domain_providers.insert(domain.clone(), provider.clone());
+                self.awaited_routes.insert(domain.clone(), Arc::clone(&site.route));
             }
         });
         let connections = site.connections();
@@ -122,9 +127,9 @@ impl Survey {
         domains.into_iter().cloned().collect()
     }
 
-    /// The domains whose provider is recorded so far.
-    pub(super) fn domains_with_provider(&self) -> HashSet<Domain> {
-        self.domain_providers.keys().cloned().collect()
+    /// The route of the site at which jobs for `domain` wait, if any do.
+    pub(super) fn awaited_route(&self, domain: &Domain) -> Option<&Arc<Route>> {
+        self.awaited_routes.get(domain)
     }
 
     pub(super) fn provider_of(&self, domain: &Domain) -> Option<Provider> {

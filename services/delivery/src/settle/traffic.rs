@@ -62,6 +62,8 @@ pub(crate) struct LastAttempts {
     /// The latest MX hosts that have accepted mail for the domain.
     pub(crate) accepting_hosts: Vec<String>,
     pub(crate) failure: Option<Failure>,
+    /// The provider of a trusted MX host that could not be reached, unless a server has replied since.
+    pub(crate) unreachable_provider: Option<Provider>,
 }
 
 /// An attempt that failed temporarily.
@@ -93,22 +95,13 @@ impl Traffic {
         let key = (event.tenant.clone(), domain.clone(), provider);
         let minute = self.minutes.get_or_insert_with(key, Arc::default);
         minute.lock().add(self.bucket(), counts);
-        if event.kind == EventKind::Bounced {
-            return;
-        }
-        let last = self.attempts.get_or_insert_with(domain.clone(), Arc::default);
-        let mut last = last.lock();
-        match event.kind {
-            EventKind::Delivered => {
-                last.delivered_at = Some(event.occurred_at);
-                if let Some(hop) = &event.hop
-                    && !last.accepting_hosts.contains(&hop.mx_host)
-                {
-                    last.accepting_hosts.truncate(MAX_ACCEPTING_HOSTS - 1);
-                    last.accepting_hosts.insert(0, hop.mx_host.clone());
-                }
-            }
-            _ => last.failure = Some(Failure::of(event)),
+        let last = if event.kind == EventKind::Bounced {
+            self.attempts.get(domain)
+        } else {
+            Some(self.attempts.get_or_insert_with(domain.clone(), Arc::default))
+        };
+        if let Some(last) = last {
+            last.lock().record(event);
         }
     }
 
@@ -135,14 +128,44 @@ impl LastAttempts {
     /// Whether no outsider can have made `domain` unreachable: its provider runs the domain itself, or its most
     /// preferred MX hosts have accepted its mail. `mx_hosts` are sorted by preference.
     ///
-    /// Backup hosts prove nothing, and neither does mail that was accepted before the MX records changed.
+    /// Backup hosts prove nothing. Pass the hosts that the mail waits for: the MX records may have changed since.
     pub(crate) fn is_established(&self, domain: &Domain, mx_hosts: &[MxHost]) -> bool {
-        let is_trusted = |it: &MxHost| {
-            routing::is_own_domain(domain.as_str(), &it.host)
-                || self.accepting_hosts.contains(&it.host)
-        };
         let preferred = mx_hosts.chunk_by(|a, b| a.preference == b.preference).next();
-        preferred.is_some_and(|hosts| hosts.iter().all(is_trusted))
+        preferred.is_some_and(|hosts| hosts.iter().all(|it| self.trusts(domain, &it.host)))
+    }
+
+    /// Whether the operator of `mx_host` runs `domain` itself, or the host has accepted mail for it.
+    fn trusts(&self, domain: &Domain, mx_host: &str) -> bool {
+        routing::is_own_domain(domain.as_str(), mx_host)
+            || self.accepting_hosts.iter().any(|host| host == mx_host)
+    }
+
+    fn record(&mut self, event: &Event) {
+        if event.reply.is_some() {
+            self.unreachable_provider = None;
+        }
+        match event.kind {
+            EventKind::Delivered => {
+                self.delivered_at = Some(event.occurred_at);
+                if let Some(hop) = &event.hop
+                    && !self.accepting_hosts.contains(&hop.mx_host)
+                {
+                    self.accepting_hosts.truncate(MAX_ACCEPTING_HOSTS - 1);
+                    self.accepting_hosts.insert(0, hop.mx_host.clone());
+                }
+            }
+            EventKind::Deferred => {
+                let failure = Failure::of(event);
+                if let Some(hop) = &event.hop
+                    && failure.is_unreachable
+                    && self.trusts(event.recipient.domain(), &hop.mx_host)
+                {
+                    self.unreachable_provider = Some(hop.provider.clone());
+                }
+                self.failure = Some(failure);
+            }
+            _ => {}
+        }
     }
 }
 
@@ -210,7 +233,55 @@ impl Minute {
 
 #[cfg(test)]
 mod tests {
+    use model::{Hop, Reply};
+
     use super::*;
+    use crate::judge::tests::job;
+
+    /// An attempt for `domain` at a host of Google. Without a `reply`, no connection was made.
+    fn attempt(domain: &str, mx_host: &str, kind: EventKind, reply: Option<u16>) -> Event {
+        let hop = Hop {
+            provider: Provider::new("google"),
+            mx_host: mx_host.to_owned(),
+            address: String::new(),
+            source: "eu-1".parse().unwrap(),
+            tls: String::new(),
+            tls_verification: String::new(),
+            tls_policy: String::new(),
+            tls_policy_failure: String::new(),
+        };
+        Event {
+            recipient: format!("ann@{domain}").parse().unwrap(),
+            bounce_class: reply.is_none().then_some(BounceClass::Connect),
+            reply: reply.map(|code| Reply::new(code, None, "text")),
+            hop: Some(hop),
+            ..Event::of(&job(), kind, 1, Timestamp::UNIX_EPOCH)
+        }
+    }
+
+    #[test]
+    fn a_provider_is_unreachable_only_if_a_trusted_host_has_failed() {
+        let hosted = |mx_host, kind, reply| attempt("shop.example", mx_host, kind, reply);
+        let delivered = hosted("live.google.com", EventKind::Delivered, Some(250));
+        let bounced = hosted("live.google.com", EventKind::Bounced, Some(550));
+        let down = hosted("live.google.com", EventKind::Deferred, None);
+        let switched = hosted("dead.google.com", EventKind::Deferred, None);
+        let own = attempt("gmail.com", "a.google.com", EventKind::Deferred, None);
+        for (name, events, expected) in [
+            ("own domain", vec![&own], true),
+            ("has accepted", vec![&delivered, &down], true),
+            ("has never accepted", vec![&down], false),
+            ("has replied since", vec![&delivered, &down, &bounced], false),
+            ("MX switched", vec![&delivered, &switched], false),
+            ("MX switched back", vec![&delivered, &switched, &bounced, &switched], false),
+        ] {
+            let mut last = LastAttempts::default();
+            for event in events {
+                last.record(event);
+            }
+            assert_eq!(last.unreachable_provider.is_some(), expected, "{name}");
+        }
+    }
 
     #[test]
     fn a_stranger_cannot_establish_a_domain_with_a_dead_host() {
