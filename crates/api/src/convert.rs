@@ -58,7 +58,8 @@ pub fn reply_to_wire(reply: &Reply) -> v1::Reply {
     }
 }
 
-pub(crate) fn reply_from_wire(reply: &v1::Reply) -> Option<Reply> {
+/// Converts a reply from the wire. `None` if its code is out of range.
+pub fn reply_from_wire(reply: &v1::Reply) -> Option<Reply> {
     let code = u16::try_from(reply.code).ok()?;
     Some(Reply::new(code, reply.enhanced_code.parse().ok(), &reply.text))
 }

@@ -32,7 +32,8 @@ mod webhook;
 pub use blocklist::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS};
 pub use convert::{
     bounce_class_to_wire, class_from_wire, class_to_wire, http_status, named_class,
-    obeyed_from_wire, obeyed_to_wire, reply_to_wire, timestamp_from_wire, timestamp_to_wire,
+    obeyed_from_wire, obeyed_to_wire, reply_from_wire, reply_to_wire, timestamp_from_wire,
+    timestamp_to_wire,
 };
 pub use directory::{encode_record, read_record};
 pub use erasure::{hide_erased, is_erased, is_of_removed_tenant};

@@ -1,5 +1,6 @@
 //! The reputation guard: counts the results of all mail, and suspends mail whose bounce or complaint rate exceeds a
-//! threshold (ADR 61). It also detects volume spikes (ADR 98). The rules are in [`reputation::guard`].
+//! threshold (ADR 61). It also detects volume spikes (ADR 98). The rules are in [`reputation::guard`]. Because it reads
+//! all events, it reports mail that mostly bounces after delivery too.
 //!
 //! It runs in the leader (ADR 71), consumes the events, and checkpoints its position every few seconds.
 //!
@@ -10,6 +11,7 @@
 mod counted;
 mod counts;
 mod hold;
+mod late_bounces;
 mod pause;
 
 use std::collections::{HashMap, HashSet};
@@ -22,6 +24,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use message_log::MessageLog;
 use model::{Clock, DEFAULT_NAME, DirectoryRecord, Tenant};
 use queue::{ChangeError, Cursor};
+use records::problems::Reporter;
 use records::{Batch, Directory, Feed, Leader, Records};
 use reputation::guard::{
     GuardRecord, KnownRecipients, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX,
@@ -32,6 +35,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use self::counted::{AcceptedMessage, GuardEvent, is_released, step};
 use self::counts::GuardCounts;
+use self::late_bounces::LateBounces;
 use self::pause::Pauses;
 
 /// The time between two reviews of the counts.
@@ -53,6 +57,7 @@ pub(crate) async fn start(
     tasks: &Tasks,
 ) {
     let queue = records.queue();
+    let reporter = records.problems().reporter();
     let rules = records.follow().await;
     let records = records.follow().await;
     let events = records::event_recorder(queue, tasks);
@@ -62,6 +67,7 @@ pub(crate) async fn start(
         feed: Feed::unredacted(queue),
         pauses: Pauses { rules, events, log },
         readers: KnownRecipients::default(),
+        reporter,
         clock: Arc::clone(clock),
     };
     tasks.keep("guard", guard.run(leader));
@@ -73,6 +79,7 @@ struct Guard {
     feed: Feed,
     pauses: Pauses,
     readers: KnownRecipients,
+    reporter: Reporter,
     clock: Arc<dyn Clock>,
 }
 
@@ -88,6 +95,7 @@ struct LeaderState {
     repeats: RepeatFilter,
     /// The tenants with recent transactional mail.
     backlogs: HashMap<String, TenantBacklogs>,
+    late_bounces: LateBounces,
     /// As of the last review.
     policies: Policies,
     /// Whether a volume spike must be held without waiting for the next regular review.
@@ -108,6 +116,7 @@ impl Guard {
                     ),
                 }
             }
+            self.reporter.set(Vec::new());
             sleep(REVIEW_INTERVAL).await;
         }
     }
@@ -143,6 +152,7 @@ impl Guard {
                 // Updated only here, so that a guard in a crash loop is reported as stopped.
                 lead.position.stored_at = self.clock.now();
                 self.store(&mut lead).await?;
+                self.reporter.set(lead.late_bounces.problems(self.clock.now()));
                 store_at = Instant::now() + STORE_INTERVAL;
             }
         }
@@ -170,6 +180,7 @@ impl Guard {
             by_tenant: HashMap::new(),
             repeats: RepeatFilter::default(),
             backlogs: HashMap::new(),
+            late_bounces: LateBounces::default(),
             policies: self.policies(),
             needs_hold: false,
         };
@@ -186,6 +197,7 @@ impl Guard {
         let mut submitters = HashSet::new();
         // Skip the operator's mail: a suspension must not block the notice about it.
         for event in events.current.iter().filter(|event| event.tenant != Tenant::OPERATOR) {
+            lead.late_bounces.count(event);
             let is_released = releases.iter().any(|release| is_released(event, release));
             if let Some(step) = step(event, &self.readers).filter(|_| !is_released) {
                 let backlogs = lead.backlogs.entry(event.tenant.clone()).or_default();
