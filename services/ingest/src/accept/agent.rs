@@ -88,7 +88,7 @@ impl SubmissionAgent {
             Err(Refusal::new(Reason::Internal, problem))
         })?;
         if let Some(submitter) = submitter {
-            self.submissions.accepted(submitter);
+            self.submissions.accepted(submitter, &answer.recipients);
         }
         Ok(answer)
     }

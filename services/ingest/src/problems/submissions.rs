@@ -6,6 +6,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use access::refusal::Reason;
+use api::v1::SubmittedRecipient;
 use model::{Clock, KeyName, Problem, Tenant, Timestamp, without_addresses};
 use parking_lot::Mutex;
 use records::problems::kinds::{self, SUBMISSIONS_REFUSED};
@@ -53,10 +55,14 @@ impl Submissions {
         Self { state: Mutex::default(), clock }
     }
 
-    /// Notes an accepted message.
-    pub(crate) fn accepted(&self, submitter: Submitter) {
+    /// Notes an accepted message. It counts as refused if all of its `recipients` are suppressed.
+    pub(crate) fn accepted(&self, submitter: Submitter, recipients: &[SubmittedRecipient]) {
+        let suppression = suppression(recipients);
         let mut state = self.state.lock();
-        if let Some(outcomes) = state.submitters.get_mut(&submitter) {
+        if let Some(error) = suppression {
+            let outcomes = state.submitters.entry(submitter.clone()).or_default();
+            outcomes.fail((Fault::Message, error), Weight::Low, self.clock.now());
+        } else if let Some(outcomes) = state.submitters.get_mut(&submitter) {
             outcomes.succeed();
         }
         state.unknown.succeed();
@@ -126,6 +132,18 @@ impl State {
     }
 }
 
+/// The error to quote if all `recipients` are suppressed.
+fn suppression(recipients: &[SubmittedRecipient]) -> Option<String> {
+    let is_suppressed = |recipient: &SubmittedRecipient| {
+        recipient.error.as_ref().is_some_and(|error| error.reason == Reason::Suppressed.name())
+    };
+    let error = recipients.first()?.error.as_ref()?;
+    recipients
+        .iter()
+        .all(is_suppressed)
+        .then(|| format!("the recipient is {}", redact(&error.detail)))
+}
+
 /// Removes the addresses from `error`, but keeps its examples, such as "Ann <ann@example.com>".
 fn redact(error: &str) -> String {
     let mut redacted = String::new();
@@ -152,6 +170,7 @@ fn describe(subject: &str, which: &str, failing: &Failing<'_, Refused>) -> Probl
 
 #[cfg(test)]
 mod tests {
+    use access::refusal::Refusal;
     use model::SystemClock;
 
     use super::*;
@@ -163,7 +182,7 @@ mod tests {
     /// The problems after the key `shop` has sent a message, and `submitter` was refused 10 times.
     fn found(submitter: Option<&Submitter>, fault: Fault) -> Vec<String> {
         let submissions = Submissions::new(Arc::new(SystemClock));
-        submissions.accepted(key("shop"));
+        submissions.accepted(key("shop"), &[]);
         (0..10).for_each(|_| submissions.refused(submitter.cloned(), fault, "no"));
         let problems = submissions.problems();
         assert_eq!(submissions.state.lock().problems(SystemClock.now() + REFUSAL_SHOWN), []);
@@ -175,6 +194,25 @@ mod tests {
         assert_eq!(
             redact(r#"bo@example.com.au is wrong; write "Ann <ann@example.com>", not cy@b.test"#),
             r#"[address] is wrong; write "Ann <ann@example.com>", not [address]"#
+        );
+    }
+
+    #[test]
+    fn messages_whose_recipients_are_all_suppressed_count_as_refused() {
+        let error = Some(Refusal::new(Reason::Suppressed, "suppressed: ann@b.test").into());
+        let suppressed = SubmittedRecipient { error, ..SubmittedRecipient::default() };
+        let summaries = |recipients: &[SubmittedRecipient], messages: usize| {
+            let submissions = Submissions::new(Arc::new(SystemClock));
+            (0..messages).for_each(|_| submissions.accepted(key("shop"), recipients));
+            Vec::from_iter(submissions.problems().into_iter().map(|problem| problem.summary))
+        };
+        let recipients = [suppressed, SubmittedRecipient::default()];
+        assert!(summaries(&recipients, 10).is_empty());
+        assert!(summaries(&recipients[..1], 9).is_empty());
+        let found = summaries(&recipients[..1], 10);
+        assert!(
+            found[0].ends_with("refused: the recipient is suppressed: [address]."),
+            "{found:?}"
         );
     }
 
