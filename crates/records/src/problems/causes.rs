@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use model::{Problem, Timestamp};
 
+use super::kinds::is_old_enough_to_list;
 use super::memory::REFUSAL_SHOWN;
 
 /// Until when each cause explains its symptoms. They outlast it, because only new attempts can end them.
@@ -20,7 +21,11 @@ impl CauseExpiries {
         let index = by_id(&causes);
         let mut hidden = Vec::new();
         for symptom in symptoms {
-            let found = symptom.possible_causes.iter().find_map(|id| index.get_key_value(id));
+            let found = symptom
+                .possible_causes
+                .iter()
+                .filter_map(|id| index.get_key_value(id))
+                .find(|&(_, &position)| may_replace(&causes[position], &symptom, now));
             let Some((id, position)) = found else {
                 if !symptom.possible_causes.iter().any(|id| self.0.contains_key(id)) {
                     problems.push(symptom);
@@ -39,6 +44,11 @@ impl CauseExpiries {
         problems.extend(causes);
         hidden
     }
+}
+
+/// A symptom that is listed already stays until its cause is listed too. Otherwise the list would have neither.
+fn may_replace(cause: &Problem, symptom: &Problem, now: Timestamp) -> bool {
+    is_old_enough_to_list(cause, now) || !is_old_enough_to_list(symptom, cause.since.min(now))
 }
 
 /// The position of each problem by its id, and of the first of each kind and tenant by the id without a subject.
@@ -87,6 +97,20 @@ mod tests {
         assert_eq!(CauseExpiries::default().replace(&mut problems, NOW), []);
         let [cause] = &problems[..] else { panic!("{problems:?}") };
         assert!(cause.severity == Severity::Critical && cause.effect.ends_with("550 no."));
+    }
+
+    #[test]
+    fn a_listed_symptom_stays_until_its_cause_is_listed() {
+        let listed_at = NOW + MAIL_NOT_ACCEPTED.delay;
+        let remaining = |began: Timestamp, now: Timestamp| {
+            let block = SOURCE_BLOCKED.about("eu-1", "Blocked.").since(began);
+            let mut problems = vec![symptom(block.id()).since(NOW), block];
+            CauseExpiries::default().replace(&mut problems, now);
+            problems.len()
+        };
+        assert_eq!(remaining(NOW, NOW), 1);
+        assert_eq!(remaining(listed_at, listed_at), 2);
+        assert_eq!(remaining(listed_at, listed_at + SOURCE_BLOCKED.delay), 1);
     }
 
     #[test]
