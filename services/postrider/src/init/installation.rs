@@ -12,8 +12,8 @@ use super::units::NATS_PID_FILE;
 use crate::config::Config;
 use crate::local::{SupervisedNats, nats, postgres, redis};
 
-/// The kinds of problems that mean that a program of the installation does not run.
-const OUTAGES: [(&Kind, Program); 9] = [
+/// The kinds of problems that mean that a program of the installation does not run, or keeps crashing.
+const OUTAGES: [(&Kind, Program); 10] = [
     (&kinds::NATS_DOWN, Program::Nats),
     (&kinds::QUEUE_UNAVAILABLE, Program::Nats),
     (&kinds::REDIS_DOWN, Program::Redis),
@@ -22,6 +22,7 @@ const OUTAGES: [(&Kind, Program); 9] = [
     (&kinds::WORKER_FROZEN, Program::Postrider),
     (&kinds::NO_FEEDBACK, Program::Postrider),
     (&kinds::NO_EVENTS_SERVICE, Program::Postrider),
+    (&kinds::PROCESS_RESTARTS, Program::Postrider),
     (&kinds::GUARD_STOPPED, Program::Postrider),
 ];
 
@@ -153,6 +154,8 @@ mod tests {
                 && of_redis.contains("/srv/mail/redis")
         );
         assert_eq!(remedy(Program::Postgres), None);
+        let config = Config::load(Some(&dir.path().join("postrider.toml"))).unwrap();
+        assert!(remedies(&config).iter().any(|(kind, _)| kind.name == "process_restarts"));
 
         write(COMPOSE, "");
         assert!(remedy(Program::Nats).unwrap().contains("docker compose logs nats"));
