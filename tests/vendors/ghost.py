@@ -23,6 +23,8 @@ import trial
 GHOST, CONTENT = Path(".tools/ghost").resolve(), Path(os.environ["TRIAL"]) / "ghost"
 MEMBERS = int(os.environ.get("MEMBERS", 1000))
 OWNER = {"name": "Owner", "email": "owner@shop.example", "password": "Yq7-not-guessed-4Zk", "blogTitle": "Blog"}
+# The member whose name has a line break.
+EVE = 3
 BROWSER = "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0"
 # Ghost reads events every five minutes. This makes it do so every ten seconds.
 HURRIED = """
@@ -85,7 +87,7 @@ def add_members(newsletter_id):
         for number in range(MEMBERS):
             member = f"{number:024x}"
             database.execute("INSERT INTO members (id, uuid, transient_id, email, name, created_at) VALUES (?, ?, ?, ?, ?, datetime())",
-                             (member, str(uuid.uuid4()), str(uuid.uuid4()), address(number), "Eve\nEvil" if number == 3 else f"Änn <{number}>"))
+                             (member, str(uuid.uuid4()), str(uuid.uuid4()), address(number), "Eve\nEvil" if number == EVE else f"Änn <{number}>"))
             database.execute("INSERT INTO members_newsletters VALUES (?, ?, ?)", (member, member, newsletter_id))
 
 
@@ -94,7 +96,8 @@ def publish():
     admin("POST /session/", {"username": OWNER["email"], "password": OWNER["password"]})
     newsletter = admin("GET /newsletters/")["newsletters"][0]
     add_members(newsletter["id"])
-    post = admin("POST /posts/?source=html", {"posts": [{"title": "Grüße", "html": "<p>The news.</p>"}]})["posts"][0]
+    # Ghost sends the members' names only if the newsletter uses them.
+    post = admin("POST /posts/?source=html", {"posts": [{"title": "Grüße", "html": "<p>Hello %%{name}%%, the news.</p>"}]})["posts"][0]
     change = {"posts": [{"status": "published", "updated_at": post["updated_at"]}]}
     return admin(f"PUT /posts/{post['id']}/?newsletter={newsletter['slug']}", change)["posts"][0]["email"]["id"]
 
@@ -114,6 +117,8 @@ def check(email_id, proxy):
         link = re.fullmatch(r"<(http[^>]*)>", mail["List-Unsubscribe"].strip())
         assert mail["To"] == recipient and link and f"uuid={uuids[recipient]}" in link[1], mail["List-Unsubscribe"]
         assert set(re.findall(r"unsubscribe/\?uuid=([-0-9a-f]+)", mail.get_body(["html"]).get_content())) == {uuids[recipient]}
+    greeting = copies[address(EVE)].get_body(["plain"]).get_content()
+    assert re.search(r"Hello Eve\r?\nEvil,", greeting), greeting
     time.sleep(15)  # An open right after the delivery counts as a scanner's.
     readers = [recipient for recipient in copies if recipient.startswith("reader")][::4]
     for recipient in readers:
