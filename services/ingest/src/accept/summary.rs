@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{DirectoryRecord, KeyName, tenant_key};
+use model::{DirectoryRecord, KeyName, Tenant, tenant_key};
 
 use super::Acceptor;
 use super::draft::Draft;
@@ -10,16 +10,20 @@ use super::draft::Draft;
 impl Acceptor {
     /// Names the API key, and removes the subject if the tenant keeps subjects out of events.
     pub(super) fn complete_summary(&self, draft: &mut Draft, key: Option<KeyName>) {
-        let record = self.directory.get(&tenant_key(&draft.tenant));
-        let hides_subject = record.is_some_and(|record| match record.value.as_deref() {
+        Arc::make_mut(&mut draft.summary).api_key =
+            key.map(|key| key.to_string()).unwrap_or_default();
+        if self.hides_subjects(&draft.tenant) {
+            draft.hide_subjects();
+        }
+    }
+
+    /// Whether `tenant` keeps subjects out of events.
+    pub(crate) fn hides_subjects(&self, tenant: &Tenant) -> bool {
+        let record = self.directory.get(&tenant_key(tenant));
+        record.is_some_and(|record| match record.value.as_deref() {
             Ok(DirectoryRecord::Tenant(tenant)) => api::tenant_settings(tenant).without_subjects,
             // The tenant's choice is unknown.
             Ok(_) | Err(_) => true,
-        });
-        Arc::make_mut(&mut draft.summary).api_key =
-            key.map(|key| key.to_string()).unwrap_or_default();
-        if hides_subject {
-            draft.hide_subjects();
-        }
+        })
     }
 }

@@ -20,12 +20,17 @@ pub(crate) fn summary(content: &CheckedContent) -> MessageSummary {
         String::from_utf8_lossy(&found[..found.len().min(MAX_FIELD_BYTES)]).replace("\r\n", "")
     };
     MessageSummary {
-        subject: short_line(&decoded(&unfolded("Subject"))),
+        subject: short_subject(&unfolded("Subject")),
         from: content.from.to_string(),
         header_message_id: short_line(&unfolded("Message-ID")),
         size: content.bytes.len() as u64,
         ..MessageSummary::default()
     }
+}
+
+/// Decodes, sanitizes and truncates a subject for a summary.
+pub(crate) fn short_subject(text: &str) -> String {
+    short_line(&decoded(&text[..text.floor_char_boundary(MAX_FIELD_BYTES)]))
 }
 
 /// Sanitizes and truncates `text` for a summary.

@@ -96,7 +96,11 @@ impl Submission for SubmissionService {
             dry_run_batch(&agent, &tenant, &messages, batch).await?;
         }
         let is_reported = |it: &&SubmitRequest| batch != Batch::Independent && !it.dry_run;
-        let outlines = Vec::from_iter(messages.iter().take_while(is_reported).map(EventFields::of));
+        let mut outlines =
+            Vec::from_iter(messages.iter().take_while(is_reported).map(EventFields::of));
+        if !outlines.is_empty() && agent.acceptor.hides_subjects(&tenant) {
+            outlines.iter_mut().for_each(EventFields::hide_subjects);
+        }
         let mut order = KeyOrder::default();
         let results: Vec<SubmitResult> = stream::iter(messages)
             .enumerate()

@@ -15,7 +15,7 @@ use api::v1::{
 use dialects::Batch;
 use model::{Address, JobId, MessageId, RecipientKey, Tenant, Timestamp, mailboxes};
 
-use crate::content::summary::short_line;
+use crate::content::summary::{short_line, short_subject};
 use crate::content::tags::check_tags;
 
 /// The maximum number of events for one call. They do not count against quotas.
@@ -29,6 +29,10 @@ type Tags = BTreeMap<String, String>;
 /// The parts of a message that the events need. They are copied before it is submitted.
 pub(super) struct EventFields {
     from: String,
+    /// The subject, with its placeholders: the recipient's values may be why it was left out.
+    subject: String,
+    /// The subject of each personalization. Empty if it has that of the message.
+    own_subjects: Vec<String>,
     recipients: Vec<String>,
     tags: Tags,
     /// The tags of each personalization.
@@ -85,16 +89,25 @@ pub(super) fn events(
 
 impl EventFields {
     pub(super) fn of(message: &SubmitRequest) -> Self {
-        let from = match &message.content {
-            Some(Content::Parts(parts)) => address_in(&parts.from),
-            Some(Content::Raw(_)) | None => String::new(),
+        let (from, subject) = match &message.content {
+            Some(Content::Parts(parts)) => (address_in(&parts.from), short_subject(&parts.subject)),
+            Some(Content::Raw(_)) | None => (String::new(), String::new()),
         };
+        let own_subjects = message.personalizations.iter().map(|it| short_subject(&it.subject));
         Self {
             from,
+            subject,
+            own_subjects: own_subjects.collect(),
             recipients: message.recipients.clone(),
             tags: if_valid(message.tags.clone().into_iter().collect()),
             own_tags: message.personalizations.iter().map(|it| if_valid(it.tags.clone())).collect(),
         }
+    }
+
+    /// Keeps subjects out of the events.
+    pub(super) fn hide_subjects(&mut self) {
+        self.subject.clear();
+        self.own_subjects.clear();
     }
 
     /// The index, text and error of each recipient that was left out.
@@ -121,6 +134,7 @@ impl EventFields {
     fn describe(&self, index: usize, sent: Option<&SubmitResponse>) -> Event {
         let nil = || MessageId::from_bytes([0; 16]).to_string();
         let own_tags = self.own_tags.get(index).cloned().unwrap_or_default();
+        let own_subject = self.own_subjects.get(index).filter(|it| !it.is_empty());
         // The sender of a message that was not sent may be unverified, and must not appear in the statistics.
         let from = sent.and_then(|_| self.from.parse::<Address>().ok());
         Event {
@@ -129,6 +143,7 @@ impl EventFields {
             tags: self.tags.clone().into_iter().chain(own_tags).collect(),
             message: Some(MessageSummary {
                 from: self.from.clone(),
+                subject: own_subject.unwrap_or(&self.subject).clone(),
                 header_message_id: sent.map(|it| it.header_message_id.clone()).unwrap_or_default(),
                 ..MessageSummary::default()
             }),
@@ -169,7 +184,7 @@ fn if_valid(tags: Tags) -> Tags {
 
 #[cfg(test)]
 mod tests {
-    use api::v1::{Personalization, SubmittedRecipient};
+    use api::v1::{MessageParts, Personalization, SubmittedRecipient};
 
     use super::*;
 
@@ -193,6 +208,23 @@ mod tests {
         let key = RecipientKey::of(&"ann@x.example".parse().unwrap()).to_bytes();
         assert_eq!(recipient_key("Ann@x.example, bob@x.example"), key);
         assert!(recipient_key("bob").is_empty());
+    }
+
+    #[test]
+    fn an_event_has_the_subject_unless_subjects_are_hidden() {
+        let parts = MessageParts { subject: "=?utf-8?q?News?=".into(), ..MessageParts::default() };
+        let own = Personalization { subject: "Hi {{name}}".into(), ..Personalization::default() };
+        let mut fields = EventFields::of(&SubmitRequest {
+            content: Some(Content::Parts(parts)),
+            personalizations: vec![Personalization::default(), own],
+            ..SubmitRequest::default()
+        });
+        let subjects = |fields: &EventFields| {
+            [0, 1].map(|index| fields.describe(index, None).message.unwrap().subject)
+        };
+        assert_eq!(subjects(&fields), ["News", "Hi {{name}}"]);
+        fields.hide_subjects();
+        assert_eq!(subjects(&fields), ["", ""]);
     }
 
     #[test]
