@@ -114,10 +114,13 @@ fn an_address_is_only_on_the_list_of_its_reason() {
 }
 
 #[test]
-fn a_sendgrid_bounce_has_the_status_of_its_reply() {
-    for (detail, status) in
-        [("550-5.1.1 no such user", "5.1.1"), ("550 rejected by 5.9.1.7", "5.0.0"), ("", "5.0.0")]
-    {
+fn a_bounce_has_the_codes_of_its_reply() {
+    for (detail, code, status) in [
+        ("553-5.1.1 no such user", "553", "5.1.1"),
+        ("554 rejected by 5.9.1.7", "554", "5.0.0"),
+        ("200 of these were imported", "550", "5.0.0"),
+        ("", "550", "5.0.0"),
+    ] {
         let bounce = Suppression {
             scope: SuppressionScope::All.into(),
             detail: detail.into(),
@@ -126,6 +129,8 @@ fn a_sendgrid_bounce_has_the_status_of_its_reply() {
         let found = WhySuppressedResponse { suppressions: vec![bounce], soft_bounces: Vec::new() };
         let (_, body) = get("/v3/suppression/bounces/a@x.example", "Bearer", &found);
         assert!(body.contains(&format!(r#""status":"{status}""#)), "{body}");
+        let (_, body) = get("/v3/d/bounces/a@x.example", "Basic", &found);
+        assert!(body.contains(&format!(r#""code":"{code}""#)), "{body}");
     }
 }
 

@@ -31,9 +31,15 @@ pub(super) fn suppression(
     lookup::suppression(address, now, is_on_list, |address, found| {
         let found = found.ok_or_else(not_listed)?;
         Ok(ApiResponse::json(&json!({
-            "address": address, "created_at": date(found.since), "code": "550", "error": found.detail, "tags": ["*"],
+            "address": address, "created_at": date(found.since), "code": reply_code(&found.detail), "error": found.detail, "tags": ["*"],
         })))
     })
+}
+
+/// The code of the SMTP failure that `detail` begins with. An entry that has only a note gets Mailgun's default.
+fn reply_code(detail: &str) -> &str {
+    let is_failure = |word: &&str| word.len() == 3 && matches!(word.parse::<u16>(), Ok(400..=599));
+    detail.split([' ', '-']).next().filter(is_failure).unwrap_or("550")
 }
 
 pub(super) fn not_listed() -> Error {
