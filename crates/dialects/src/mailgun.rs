@@ -86,7 +86,7 @@ fn send(form: Form, format: Format) -> Call {
     let weigh = move |body: &Bytes| message::weigh(&weighed, body);
     let request = move |body: &Bytes| message::read(&form, body, format).map(single);
     Call::submit(weigh, request, |batch| {
-        outcome::answer(batch, |sent| {
+        outcome::answer(batch, FIELDS, |sent| {
             // Clients compare this text.
             let body = json!({ "id": sent.header_message_id, "message": "Queued. Thank you." });
             json_response(StatusCode::OK, &body)

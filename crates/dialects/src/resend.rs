@@ -81,7 +81,7 @@ fn send(key: String) -> Call {
         Ok(single(SubmitRequest { idempotency_key: key.clone(), ..message }))
     };
     Call::submit(json::weigh, request, |batch| {
-        outcome::answer(batch, |sent| {
+        outcome::answer(batch, FIELDS, |sent| {
             json_response(StatusCode::OK, &json!({ "id": sent.message_id }))
         })
     })
@@ -100,7 +100,7 @@ fn send_all(key: Option<String>) -> Call {
             Some(Outcome::Refused(_)) | None => json!({ "id": NO_ID }),
         };
         let data = Value::from_iter(batch.results.iter().map(id));
-        outcome::answer(batch, |_| json_response(StatusCode::OK, &json!({ "data": data })))
+        outcome::answer(batch, FIELDS, |_| json_response(StatusCode::OK, &json!({ "data": data })))
     })
 }
 
@@ -118,7 +118,7 @@ fn send_each(key: Option<String>) -> Call {
         let mut errors = Vec::new();
         for (index, result) in batch.results.into_iter().enumerate() {
             let unread: Option<Error> = unread.get().and_then(|all| all.get(index)?.clone());
-            match unread.map_or_else(|| outcome::accepted(result), Err) {
+            match unread.map_or_else(|| outcome::accepted(result, FIELDS), Err) {
                 Ok(sent) => data.push(json!({ "id": sent.message_id })),
                 Err(error) => {
                     errors.push(json!({ "index": index, "message": error.message_with(FIELDS) }));

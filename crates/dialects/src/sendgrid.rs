@@ -75,7 +75,7 @@ fn send(max_bytes: usize) -> Call {
         Ok(batch)
     };
     let call = Call::submit(weigh, request, move |batch| {
-        outcome::answer(batch, |sent| {
+        outcome::answer(batch, FIELDS, |sent| {
             let mut response = Response::new(String::new());
             let (status, id) = read.get().cloned().unwrap_or_default();
             *response.status_mut() = status;

@@ -8,7 +8,7 @@ use api::v1::{SubmitBatchResponse, SubmitResponse, SubmitResult};
 use http::Response;
 
 use crate::call::{add_header, internal};
-use crate::error::{INVALID_FIELD, quoted};
+use crate::error::{FieldNames, INVALID_FIELD, quoted};
 use crate::{ApiResponse, Error};
 
 /// The header for each warning of our API. The vendors' responses have no field for them.
@@ -26,7 +26,7 @@ pub(crate) fn answered(result: SubmitResult) -> Result<SubmitResponse, Error> {
 }
 
 /// The response for one message, if all its valid recipients are accepted.
-pub(crate) fn accepted(result: SubmitResult) -> Result<SubmitResponse, Error> {
+pub(crate) fn accepted(result: SubmitResult, names: FieldNames) -> Result<SubmitResponse, Error> {
     let mut accepted = answered(result)?;
     let errors = accepted.recipients.iter().filter_map(|one| Some((one, one.error.clone()?)));
     let errors = errors.filter(|(_, error)| error.reason != SUPPRESSED);
@@ -34,7 +34,7 @@ pub(crate) fn accepted(result: SubmitResult) -> Result<SubmitResponse, Error> {
     let (invalid, errors): (Vec<_>, Vec<_>) =
         errors.partition(|(_, error)| error.reason == INVALID_FIELD);
     if let Some((first, error)) = invalid.first() {
-        let problem = format!("{}: {}", quoted(first), error.message);
+        let problem = format!("{}: {}", quoted(first), error.message_with(names));
         accepted.warnings.insert(0, left_out(invalid.len(), "recipients", &problem));
     }
     // A client must learn that a retry can help.
@@ -55,11 +55,14 @@ pub(crate) fn accepted(result: SubmitResult) -> Result<SubmitResponse, Error> {
 }
 
 /// The responses for all messages, if all are accepted. There is at least one. Each result has its number in the request.
-fn all_accepted(results: Vec<(u32, SubmitResult)>) -> Result<Vec<SubmitResponse>, Error> {
+fn all_accepted(
+    results: Vec<(u32, SubmitResult)>,
+    names: FieldNames,
+) -> Result<Vec<SubmitResponse>, Error> {
     let mut sent = Vec::new();
     let mut errors = Vec::new();
     for (number, result) in results {
-        match accepted(result) {
+        match accepted(result, names) {
             Ok(one) => sent.push(one),
             Err(error) => errors.push((number, error)),
         }
@@ -81,14 +84,15 @@ fn all_accepted(results: Vec<(u32, SubmitResult)>) -> Result<Vec<SubmitResponse>
     }
 }
 
-/// Returns the `response` for the first message, if all valid ones are accepted.
+/// Returns the `response` for the first message, if all valid ones are accepted. Warnings use the vendor's field `names`.
 pub(crate) fn answer(
     batch: SubmitBatchResponse,
+    names: FieldNames,
     response: impl FnOnce(&SubmitResponse) -> Response<String>,
 ) -> Result<ApiResponse, Error> {
     let problem = |result: &SubmitResult| match &result.outcome {
         Some(Outcome::Refused(error)) if error.reason == INVALID_FIELD => {
-            Some(error.detail.clone())
+            Some(Error::from(error.clone()).message_with(names))
         }
         Some(_) | None => None,
     };
@@ -97,7 +101,7 @@ pub(crate) fn answer(
     if problems.len() < results.len() {
         results.retain(|(_, result)| problem(result).is_none());
     }
-    let mut sent = all_accepted(results)?;
+    let mut sent = all_accepted(results, names)?;
     if let Some(first) = problems.first() {
         sent[0].warnings.insert(0, left_out(problems.len(), "messages", first));
     }

@@ -134,7 +134,7 @@ fn send(
         }
     };
     Ok(Call::submit(weigh, request, move |batch| {
-        outcome::answer(batch, |sent| {
+        outcome::answer(batch, FIELDS, |sent| {
             success(action, &format!("<MessageId>{}</MessageId>", sent.message_id))
         })
     }))

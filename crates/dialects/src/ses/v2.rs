@@ -98,7 +98,7 @@ fn send(key: String) -> Call {
     let request =
         move |body: &Bytes| mail(json::parse(body)?)?.into_request(key.clone()).map(single);
     Call::submit(json::weigh, request, |batch| {
-        outcome::answer(batch, |sent| success(&json!({ "MessageId": sent.message_id })))
+        outcome::answer(batch, FIELDS, |sent| success(&json!({ "MessageId": sent.message_id })))
     })
 }
 
@@ -115,7 +115,8 @@ fn send_bulk(key: String) -> Call {
                 } else {
                     "TRANSIENT_FAILURE"
                 };
-                json!({ "Status": status, "Error": error.detail })
+                let message = Error::from(error.clone()).message_with(FIELDS);
+                json!({ "Status": status, "Error": message })
             }
             Some(_) | None => json!({ "Status": "SUCCESS", "MessageId": sent.message_id }),
         });

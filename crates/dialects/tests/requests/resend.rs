@@ -33,3 +33,22 @@ fn a_file_as_a_list_of_numbers_counts_as_one_value() {
         assert!(refused(RESEND, &[], body).body().contains(problem), "{body}");
     }
 }
+
+#[test]
+fn a_warning_about_a_batch_names_the_field_as_resend_does() {
+    let error = SubmitError {
+        reason: "INVALID_FIELD".into(),
+        detail: "parts.to[0]: is no address".into(),
+        ..SubmitError::default()
+    };
+    let outcomes = [Outcome::Refused(error), Outcome::Accepted(SubmitResponse::default())];
+    let results = outcomes.map(|outcome| SubmitResult { outcome: Some(outcome) });
+    let batch = SubmitBatchResponse { results: results.into() };
+    let batch_call = call(&head("POST /emails/batch", &[]), "").unwrap();
+    let answer = batch_call.answer(batch.encode_to_vec().into());
+    let Ok(ApiResponse::Done(done)) = answer else { panic!("{answer:?}") };
+    assert_eq!(
+        done.headers()["postrider-warning"],
+        "invalid messages were left out: 1; the first is to[0]: is no address"
+    );
+}
