@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fair_queue::FairSemaphore;
-use model::Class;
+use model::{Class, Tenant};
 use parking_lot::Mutex;
 use queue::{Lane, PromotionRequest, Pulled, Stage};
 use tokio::sync::Notify;
@@ -52,6 +52,8 @@ struct State {
     used: u64,
     /// The jobs that were pulled without a promotion, and wait for admission.
     new_jobs: HashMap<(Lane, Class), u64>,
+    /// The jobs that are stalled in their sessions, and keep their admissions.
+    stalled: HashMap<(Class, Tenant), u64>,
     buffers: Buffers,
 }
 
@@ -59,7 +61,12 @@ impl Window {
     /// A window that holds about `jobs` jobs and `bytes` bytes. Each pull can exceed it by one
     /// message.
     pub(crate) fn new(jobs: usize, bytes: u64) -> Arc<Self> {
-        let state = State { used: 0, new_jobs: HashMap::new(), buffers: Buffers::new(bytes) };
+        let state = State {
+            used: 0,
+            new_jobs: HashMap::new(),
+            stalled: HashMap::new(),
+            buffers: Buffers::new(bytes),
+        };
         Arc::new(Self {
             size: bytes,
             min_job_size: (bytes / jobs as u64).max(1),
@@ -77,7 +84,10 @@ impl Window {
 
     /// Measures how fast jobs leave the buffers. Call it once a second.
     pub(crate) fn measure(&self) {
-        self.state.lock().buffers.measure();
+        let mut state = self.state.lock();
+        state.buffers.measure();
+        state.stalled.retain(|_, bytes| *bytes > 0);
+        drop(state);
         self.changed.notify_waiters();
     }
 

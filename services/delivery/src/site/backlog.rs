@@ -5,6 +5,8 @@
 //! and those without room there return to the queue without an attempt. A site is not slow while its jobs wait because the
 //! worker is short of CPU: moving them would only add work (ADR 56).
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use queue::{Tag, WaitReason};
 use tokio::time::Instant;
 
@@ -15,6 +17,9 @@ use crate::config::Transport;
 use crate::job::ActiveJob;
 use crate::window::PATIENCE;
 
+/// The number of values of [`Causes::provider_bucket`].
+const PROVIDER_BUCKETS: u64 = 256;
+
 /// The waitlist causes for a site's jobs, from the narrowest destination to the widest.
 ///
 /// Thousands of sites can wait for one provider or pool. With a waitlist each, they would need too much of the window.
@@ -23,6 +28,9 @@ pub(super) struct Causes {
     site: WaitReason,
     /// For unproven domains, and for proven ones: anybody can make up domains with the MX hosts of a provider.
     provider: [WaitReason; 2],
+    /// For jobs behind stalled sessions, which all need a buffer. Providers share these by a hash (stochastic fair
+    /// queuing), so a provider that hangs fills only one of them.
+    provider_bucket: WaitReason,
     pool: WaitReason,
 }
 
@@ -32,9 +40,11 @@ impl Causes {
         let names: Vec<_> = sources.iter().map(|one| one.active_source.name()).collect();
         let provider =
             |is_proven| WaitReason::Destination(Tag::of(&("provider", &paths, is_proven)));
+        let bucket = BuildHasherDefault::<DefaultHasher>::new().hash_one(&paths) % PROVIDER_BUCKETS;
         Self {
             site: WaitReason::Destination(Tag::of(&("site", site.as_str(), transport, &paths))),
             provider: [false, true].map(provider),
+            provider_bucket: WaitReason::Destination(Tag::of(&("bucket", bucket))),
             pool: WaitReason::Destination(Tag::of(&("pool", names))),
         }
     }
@@ -53,7 +63,7 @@ impl Site {
     /// Decides whether a new job may wait at this site. If not, returns the cause of the waitlist
     /// that it must go to.
     pub(crate) fn overflow_reason(&self, active: &ActiveJob) -> Option<WaitReason> {
-        let ActiveJob { job, window_permit, is_proven, .. } = active;
+        let ActiveJob { job, window_permit, .. } = active;
         let mut state = self.lock();
         if state.sessions.bottleneck() == Bottleneck::Worker {
             return None;
@@ -70,13 +80,13 @@ impl Site {
             window_permit.release_admission();
             return None;
         }
-        let refusal = if window_permit.has_backlog(&job.tenant, cause) {
-            (!window_permit.wait_for(&job.tenant, cause)).then_some(cause)
-        } else {
-            window_permit.proceed();
-            (!is_proven && window_permit.has_too_many_stalled(&job.tenant))
-                .then_some(WaitReason::Connection)
-        };
+        let refusal =
+            if window_permit.has_backlog(&job.tenant, cause) || window_permit.is_behind_stalled() {
+                (!window_permit.wait_for(&job.tenant, cause)).then_some(cause)
+            } else {
+                window_permit.proceed();
+                None
+            };
         state.turned_away += usize::from(refusal.is_some());
         refusal
     }
@@ -134,7 +144,7 @@ impl Site {
 
     fn cause(&self, active: &ActiveJob, condition: Condition) -> WaitReason {
         let ActiveJob { job, window_permit, is_proven, .. } = active;
-        let Causes { site, provider, pool } = self.causes;
+        let Causes { site, provider, provider_bucket, pool } = self.causes;
         if condition.is_large
             || window_permit.cause() == Some(site)
             || window_permit.has_backlog(&job.tenant, site)
@@ -144,6 +154,8 @@ impl Site {
             pool
         } else if condition.is_unanswered {
             if *is_proven { site } else { WaitReason::Connection }
+        } else if window_permit.is_behind_stalled() {
+            provider_bucket
         } else {
             provider[usize::from(*is_proven)]
         }

@@ -47,8 +47,6 @@ pub(super) struct Buffer {
     /// The bytes that have left since the last measurement, and the drain rate per second.
     pub(super) left: u64,
     rate: u64,
-    /// The bytes of the jobs that had no room in it, and could not go to the queue because they are being sent.
-    pub(super) stalled: u64,
     /// Above zero while the buffer's waitlist has jobs.
     backlog: u8,
 }
@@ -173,7 +171,7 @@ impl Buffers {
             // Jobs that have not come within a second went to another worker of the same lane.
             buffer.coming = buffer.coming.min(std::mem::take(&mut buffer.promoted).max(0));
             buffer.backlog = buffer.backlog.saturating_sub(1);
-            buffer.level > 0 || buffer.stalled > 0 || buffer.has_backlog()
+            buffer.level > 0 || buffer.has_backlog()
         });
         self.by_tenant.clear();
         for (key, buffer) in &self.by_key {

@@ -32,8 +32,8 @@ enum PermitState {
     New,
     /// It waits in this buffer.
     Buffer(BufferKey),
-    /// It is stalled in its session, and this buffer has no room for it.
-    Stalled(BufferKey),
+    /// It is stalled in its session, and keeps its admission because this tenant's buffer has no room.
+    Stalled(Tenant),
     /// It proceeds, or is on its way back to the queue.
     Moving,
 }
@@ -70,7 +70,7 @@ impl WindowPermit {
 
     /// Waits for admission as a job of `flow` that has been ready for `age`. An error gives the
     /// cause of the waitlist that the job must go to instead, because it would hold up the jobs
-    /// behind it.
+    /// behind it. A job that [is behind stalled sessions](Self::is_behind_stalled) goes on without an admission.
     pub(crate) async fn admit(
         &self,
         flow: Flow,
@@ -85,19 +85,17 @@ impl WindowPermit {
         if is_overfull && !ends_with_admission(cause) && !self.wait_for(tenant, cause) {
             return Err(cause);
         }
-        let is_behind_stalled =
-            || ends_with_admission(cause) && !flow.is_proven && self.has_too_many_stalled(tenant);
         let mut patience =
-            if is_behind_stalled() { Duration::ZERO } else { PATIENCE.saturating_sub(age) };
+            if self.is_behind_stalled() { Duration::ZERO } else { PATIENCE.saturating_sub(age) };
         let permit = loop {
             if let Ok(permit) = timeout(patience, &mut admission).await {
                 break permit;
             }
-            if is_behind_stalled() {
-                return Err(WaitReason::Connection);
-            }
             if !self.wait_for(tenant, cause) {
                 return Err(if cause.is_timed() { WaitReason::Turn } else { cause });
+            }
+            if self.is_behind_stalled() {
+                return Ok(());
             }
             patience = PATIENCE;
         };
@@ -121,12 +119,15 @@ impl WindowPermit {
         self.window.state.lock().buffers.get(&self.key(tenant, cause)).has_backlog()
     }
 
-    /// Whether the jobs of this tenant and class that are stalled in sessions, without room in their buffer, hold a
-    /// large part of the admissions. A few do not count: any burst can fill the buffers for a moment.
-    pub(crate) fn has_too_many_stalled(&self, tenant: &Tenant) -> bool {
-        let buffer =
-            self.window.state.lock().buffers.get(&self.key(tenant, WaitReason::Connection));
-        buffer.stalled > self.window.size / IN_LINE_PART
+    /// Whether the job's domain is unproven, and stalled sessions of its tenant hold a large part of the admissions. They
+    /// can keep them for minutes. So the job gets none, and counts against a buffer while it is routed and sent.
+    pub(crate) fn is_behind_stalled(&self) -> bool {
+        let Some(Flow { class, tenant: Some(tenant), is_proven: false }) = self.flow.get() else {
+            return false;
+        };
+        let stalled = self.window.state.lock().stalled.get(&(*class, tenant.clone())).copied();
+        // A few do not count: any burst can fill the buffers for a moment.
+        stalled.is_some_and(|stalled| stalled > self.window.size / IN_LINE_PART)
     }
 
     /// Lets the job wait in the buffer for `cause`, without its admission. Returns false if there
@@ -174,8 +175,8 @@ impl WindowPermit {
         } else if matches!(*place, PermitState::Buffer(_)) {
             return;
         } else {
-            state.buffers.get_mut(&key).stalled += self.size;
-            PermitState::Stalled(key)
+            *state.stalled.entry((self.class, tenant.clone())).or_default() += self.size;
+            PermitState::Stalled(tenant.clone())
         };
         self.leave(&std::mem::replace(&mut *place, next), true, &mut state);
         drop((state, place));
@@ -194,7 +195,7 @@ impl WindowPermit {
     /// buffer while it is sent. So jobs that then stall cannot fill the window.
     pub(crate) fn proceed(&self) {
         let mut admission = self.admission.lock();
-        if admission.is_none() {
+        if admission.is_none() && !self.is_behind_stalled() {
             *admission = self
                 .flow
                 .get()
@@ -221,7 +222,9 @@ impl WindowPermit {
             PermitState::New => {
                 *state.new_jobs.entry((self.lane, self.class)).or_default() -= self.size
             }
-            PermitState::Stalled(key) => state.buffers.get_mut(key).stalled -= self.size,
+            PermitState::Stalled(tenant) => {
+                *state.stalled.entry((self.class, tenant.clone())).or_default() -= self.size;
+            }
             PermitState::Buffer(key) => {
                 state.buffers.remove(key, self.size);
                 state.buffers.get_mut(key).left += if has_left { self.size } else { 0 };

@@ -135,12 +135,40 @@ async fn some_hanging_destinations_do_not_stop_their_tenants_mail_to_new_domains
     let tenant = "acme".parse().unwrap();
     let backlogs = (0..20).map(|number| fill(&window, &key("acme", destination(number))));
     let _backlogs: Vec<_> = backlogs.collect();
+    let flow = Flow { tenant: Some(Tenant::clone(&tenant)), ..Flow::of_class(Class::Bulk) };
+    let new_job = job(&window, None);
+    new_job.admit(Flow { is_proven: false, ..flow }, &tenant, Duration::ZERO).await.unwrap();
     let stalled: Vec<_> = (0..20 * 20).map(|_| job(&window, None)).collect();
     stalled.iter().for_each(|job| job.stall(&tenant));
-    assert!(!job(&window, None).has_too_many_stalled(&tenant));
+    assert!(!new_job.is_behind_stalled());
     let more: Vec<_> = (0..400).map(|_| job(&window, None)).collect();
     more.iter().for_each(|job| job.stall(&tenant));
-    assert!(job(&window, None).has_too_many_stalled(&tenant));
+    assert!(new_job.is_behind_stalled());
+}
+
+#[tokio::test(start_paused = true)]
+async fn mail_to_new_domains_goes_on_although_stalled_sessions_hold_all_admissions() {
+    let window = window();
+    let BufferKey { class, tenant, .. } = key("acme", WaitReason::Turn);
+    let flow = Flow { class, tenant: Some(tenant.clone()), is_proven: false };
+    let admit = async || {
+        let job = job(&window, None);
+        job.admit(flow.clone(), &tenant, Duration::ZERO).await.is_ok().then_some(job)
+    };
+    let _buffered = fill(&window, &key("acme", WaitReason::Connection));
+    let mut stalled: Vec<_> =
+        std::iter::from_fn(|| unconstrained(admit()).now_or_never()?).collect();
+    stalled.iter().for_each(|job| job.stall(&tenant));
+
+    let job = tokio::time::timeout(PATIENCE / 5, admit()).await.unwrap().unwrap();
+    assert!(job.wait_for(&tenant, destination(1)));
+    stalled.truncate(1000);
+    job.proceed();
+    assert_eq!(
+        job.cause(),
+        Some(destination(1)),
+        "it takes no admission, because it may stall, too"
+    );
 }
 
 #[tokio::test]
