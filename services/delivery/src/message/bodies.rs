@@ -6,19 +6,17 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::Tenant;
+use fair_queue::{FairPermit, FairSemaphore, Flow};
+use model::{Class, Tenant};
 use parking_lot::Mutex;
 use queue::QueueError;
-use tokio::sync::{Mutex as AsyncMutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// One permit of the semaphore, in bytes.
-const KIB: usize = 1024;
 /// A body up to this size needs no permit, like one inside its job. Otherwise a few large messages to a slow server would
 /// hold up every campaign.
 const SMALL_BYTES: u64 = 256 << 10;
-/// How long a session waits for memory, or for another session that reads the same body. Shorter
-/// than an SMTP server's command timeout.
+/// How long a session waits for another session that reads the same body. Shorter than an SMTP server's command timeout.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// If a tenant has been granted no memory for this long, its bodies are stuck at slow servers.
 /// Sessions then stop waiting for its memory, because they would block connections that other mail
@@ -28,24 +26,20 @@ const STUCK_AFTER: Duration = Duration::from_secs(30);
 /// Reads bodies that are kept outside their jobs.
 #[derive(Debug)]
 pub(crate) struct Bodies {
-    memory: Arc<Semaphore>,
-    kib: usize,
-    shares: Mutex<HashMap<Tenant, Weak<Share>>>,
+    /// One permit is a byte.
+    memory: FairSemaphore,
+    /// When each tenant that holds memory was last granted some.
+    last_grants: Mutex<HashMap<Tenant, Weak<LastGrant>>>,
     in_memory: Mutex<HashMap<String, Arc<Entry>>>,
 }
 
-/// One tenant's memory quota.
-#[derive(Debug)]
-struct Share {
-    memory: Arc<Semaphore>,
-    granted_at: Mutex<Instant>,
-}
+type LastGrant = Mutex<Instant>;
 
-/// The memory permits of one body: from its tenant's quota, and from the total.
+/// The memory of one body.
 #[derive(Debug)]
 struct Reserved {
-    _share: Arc<Share>,
-    _permits: [OwnedSemaphorePermit; 2],
+    _last_grant: Arc<LastGrant>,
+    _permit: FairPermit,
 }
 
 /// A body, cached while any session uses it. The first session reads it, and the others wait.
@@ -85,14 +79,11 @@ pub(crate) enum BodyError {
 }
 
 impl Bodies {
-    /// Limits all large bodies together to `bytes`, and those of a tenant to two thirds. A larger body is loaded alone.
+    /// Limits all large bodies together to `bytes`, and those of a tenant to two thirds. A larger body counts as two thirds.
     pub(crate) fn new(bytes: u64) -> Self {
-        let kib = usize::try_from(bytes).unwrap_or(usize::MAX) / KIB;
-        let kib = kib.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         Self {
-            memory: Arc::new(Semaphore::new(kib)),
-            kib,
-            shares: Mutex::default(),
+            memory: FairSemaphore::new(bytes),
+            last_grants: Mutex::default(),
             in_memory: Mutex::default(),
         }
     }
@@ -122,37 +113,25 @@ impl Bodies {
         Ok(Bytes::from_owner(BodyRef(loaded)))
     }
 
-    /// Reserves `size` bytes. Waits for the tenant's quota first, so that a tenant over its quota
-    /// does not block others.
+    /// Waits for `size` bytes, by fair queuing among tenants.
     async fn reserve(&self, tenant: &Tenant, size: u64) -> Option<Reserved> {
-        let kib = usize::try_from(size).unwrap_or(usize::MAX).div_ceil(KIB);
-        let acquire = |memory: &Arc<Semaphore>, most: usize| {
-            Arc::clone(memory).acquire_many_owned(u32::try_from(kib.min(most)).unwrap_or(u32::MAX))
-        };
-        let share = self.share(tenant);
-        let stuck_at = *share.granted_at.lock() + STUCK_AFTER;
-        let own =
-            timeout_at(stuck_at, acquire(&share.memory, self.share_kib())).await.ok()?.ok()?;
-        *share.granted_at.lock() = Instant::now();
-        let whole = timeout(WAIT_TIMEOUT, acquire(&self.memory, self.kib)).await.ok()?.ok()?;
-        Some(Reserved { _share: share, _permits: [own, whole] })
+        // One flow for both classes. Otherwise one tenant could take the reserve, too.
+        let flow = Flow { tenant: Some(tenant.clone()), ..Flow::of_class(Class::Bulk) };
+        let last_grant = self.last_grant(tenant);
+        let stuck_at = *last_grant.lock() + STUCK_AFTER;
+        let permit = timeout_at(stuck_at, self.memory.acquire(flow, size)).await.ok()?;
+        *last_grant.lock() = Instant::now();
+        Some(Reserved { _last_grant: last_grant, _permit: permit })
     }
 
-    /// A tenant's quota in KiB. With default settings, the remaining third fits a message of the
-    /// maximum size.
-    fn share_kib(&self) -> usize {
-        self.kib - self.kib / 3
-    }
-
-    /// Finds or creates the share of `tenant`. Removes unused shares.
-    fn share(&self, tenant: &Tenant) -> Arc<Share> {
-        let mut shares = self.shares.lock();
-        shares.retain(|_, share| share.strong_count() > 0);
-        shares.get(tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let memory = Arc::new(Semaphore::new(self.share_kib()));
-            let share = Arc::new(Share { memory, granted_at: Mutex::new(Instant::now()) });
-            shares.insert(tenant.clone(), Arc::downgrade(&share));
-            share
+    /// Finds or creates the record of `tenant`. Removes unused records.
+    fn last_grant(&self, tenant: &Tenant) -> Arc<LastGrant> {
+        let mut last_grants = self.last_grants.lock();
+        last_grants.retain(|_, last_grant| last_grant.strong_count() > 0);
+        last_grants.get(tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let last_grant = Arc::new(Mutex::new(Instant::now()));
+            last_grants.insert(tenant.clone(), Arc::downgrade(&last_grant));
+            last_grant
         })
     }
 
@@ -223,7 +202,7 @@ mod tests {
         drop(first);
         let third = bodies.get(&acme(), "c", MIB, read()).await.unwrap();
         drop((third, _second, of_other));
-        // A body above the limit is loaded alone.
+        // A body above the limit is loaded, too.
         assert!(bodies.get(&acme(), "d", 100 * MIB, read()).await.is_ok());
     }
 
@@ -250,6 +229,20 @@ mod tests {
         assert!(next.is_err() && matches!(of_other, Ok(Ok(_))));
         let later = timeout(STUCK_AFTER / 2, bodies.get(&acme, "d", MIB, read())).await;
         assert!(matches!(later, Ok(Err(BodyError::NoMemory))), "the session has waited");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tenants_with_many_large_bodies_leave_memory_for_the_next() {
+        let bodies = Bodies::new(256 * MIB);
+        let mut held = Vec::new();
+        for tenant in ["first", "second", "third"] {
+            let tenant: Tenant = tenant.parse().unwrap();
+            for number in 0..100 {
+                let name = format!("{tenant}/{number}");
+                held.extend(bodies.get(&tenant, &name, 5 * MIB, async { Ok(body()) }).await);
+            }
+        }
+        assert!(bodies.get(&acme(), "a", 25 * MIB, async { Ok(body()) }).await.is_ok());
     }
 
     #[tokio::test]
