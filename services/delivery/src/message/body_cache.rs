@@ -1,17 +1,16 @@
-//! A cache of recently read shared bodies in their stored form, so that one read serves many jobs
-//! (ADR 74).
+//! A cache of recently read shared bodies, so that a body is read and decompressed once for many jobs (ADR 74).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::SharedBody;
+use model::{Job, SharedBody};
 use moka::policy::EvictionPolicy;
 use queue::SharedBodies;
 
 use super::bodies::BodyError;
 
-/// A campaign has one body per submission, so this holds more than two thousand newsletters.
+/// A campaign has one body per submission, so this holds over a thousand newsletters of 50 KB.
 const MAX_BYTES: u64 = 64 << 20;
 const MAX_IDLE: Duration = Duration::from_secs(5 * 60);
 
@@ -32,10 +31,12 @@ impl BodyCache {
         Self { store, cached }
     }
 
-    /// The stored bytes of `body`. Concurrent callers share one read.
-    pub(crate) async fn get(&self, body: &SharedBody) -> Result<Bytes, BodyError> {
-        let read =
-            async { self.store.get(&body.name).await.map_err(Arc::new)?.ok_or(BodyError::Gone) };
+    /// The decompressed `body` of `job`. Concurrent callers share one read.
+    pub(crate) async fn get(&self, job: &Job, body: &SharedBody) -> Result<Bytes, BodyError> {
+        let read = async {
+            let stored = self.store.get(&body.name).await.map_err(Arc::new)?;
+            unpack(job, &stored.ok_or(BodyError::Gone)?).ok_or(BodyError::Corrupt)
+        };
         match body.jobs {
             1 => read.await,
             _ => self
@@ -50,4 +51,10 @@ impl BodyCache {
     pub(crate) async fn forget(&self, body: &SharedBody) {
         self.cached.invalidate(&body.name).await;
     }
+}
+
+/// Decompresses the `stored` body of `job`. `None` if that fails.
+pub(crate) fn unpack(job: &Job, stored: &Bytes) -> Option<Bytes> {
+    let size = usize::try_from(job.body_size).ok()?;
+    job.packing.unpack(stored, size).ok()
 }

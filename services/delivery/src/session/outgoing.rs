@@ -17,6 +17,7 @@ use crate::job::poison::{GuardDecision, GuardedAttempt};
 use crate::job::send_locks::SendLock;
 use crate::judge::{AttemptResult, Disposition, Judge};
 use crate::message::bodies::{BodyError, is_large};
+use crate::message::body_cache::unpack;
 use crate::message::return_path::ReportFields;
 use crate::message::signatures::{CoveringDomain, Signature};
 use crate::site::Site;
@@ -310,7 +311,7 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
     let job = &active.job;
     let shared = match &job.body {
         Body::Inline(bytes) => {
-            let body = unpacked(job, bytes).filter(|body| matches_checksum(job, body));
+            let body = unpack(job, bytes).filter(|body| matches_checksum(job, body));
             return body.map(|body| sender.copier.copy(job, body)).ok_or_else(|| {
                 tracing::error!(job = %job.id, "job's checksum does not match, quarantining it");
                 let detail = "the stored message does not match its checksum";
@@ -321,11 +322,11 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
     };
     let name = &shared.name;
     let read = async {
-        let bytes = sender.body_cache.get(shared).await?;
-        let body = unpacked(job, &bytes);
-        drop(bytes);
-        let body = body.filter(|body| !job.has_recipient_copy() || matches_checksum(job, body));
-        Ok(sender.copier.copy(job, body.ok_or(BodyError::Corrupt)?))
+        let body = sender.body_cache.get(job, shared).await?;
+        if job.has_recipient_copy() && !matches_checksum(job, &body) {
+            return Err(BodyError::Corrupt);
+        }
+        Ok(sender.copier.copy(job, body))
     };
     // A personalized copy is never shared between sessions. It needs a name only to count against
     // the memory limit.
@@ -354,12 +355,6 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
     Box::pin(sender.body_cache.forget(shared)).await;
     tracing::error!(job = %job.id, detail, "body not available, job is tried later");
     Err(Disposition::GiveBackAfter(BODY_RETRY_DELAY))
-}
-
-/// Decompresses the stored `bytes` of a body. `None` if that fails.
-fn unpacked(job: &Job, bytes: &Bytes) -> Option<Bytes> {
-    let size = usize::try_from(job.body_size).ok()?;
-    job.packing.unpack(bytes, size).ok()
 }
 
 /// Whether the content matches the checksum that ingest stored.
