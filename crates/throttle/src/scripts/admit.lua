@@ -33,6 +33,21 @@ local interval, capacity, wanted, min_grant =
 
 local worker = ARGV[2]
 
+-- Returns the members of a sorted set whose scores are expiries, and removes the expired ones. An expiry after `latest`
+-- was written before the clock went back, and counts as expired.
+local function unexpired(key, latest)
+  local entries, members = redis.call('ZRANGE', key, 0, -1, 'WITHSCORES'), {}
+  for index = 1, #entries, 2 do
+    local member, expiry = entries[index], tonumber(entries[index + 1])
+    if expiry <= now or expiry > latest then
+      redis.call('ZREM', key, member)
+    else
+      members[#members + 1] = member
+    end
+  end
+  return members
+end
+
 -- Registers this worker as a user of the path, and returns the user count.
 --
 -- A worker is confirmed once every other user has reported at least the current count. It stays
@@ -43,19 +58,23 @@ local worker = ARGV[2]
 local function register_user(known_users)
   local users, confirmed_key = KEYS[3] .. '|users', KEYS[3] .. '|told'
   local ttl = int(math.ceil(slot_ttl / 1000) + 1000)
-  redis.call('ZREMRANGEBYSCORE', users, '-inf', int(now))
-  -- Expiries this far ahead were written before the clock went back.
-  redis.call('ZREMRANGEBYSCORE', users, int(now + slot_ttl + 1000000), '+inf')
+  local is_user, count = {}, 0
+  for _, user in ipairs(unexpired(users, now + slot_ttl + 1000000)) do
+    is_user[user], count = true, count + 1
+  end
   local is_new = redis.call('ZADD', users, int(now + slot_ttl), worker) == 1
   redis.call('PEXPIRE', users, ttl)
+  if is_new then
+    is_user[worker], count = true, count + 1
+  end
   if not users_are_complete then
     return 0
   end
-  local count, confirmations = redis.call('ZCARD', users), 1
+  local confirmations = 1
   local fields = redis.call('HGETALL', confirmed_key)
   for index = 1, #fields, 2 do
     local other, confirmed = fields[index], tonumber(fields[index + 1])
-    if not redis.call('ZSCORE', users, other) then
+    if not is_user[other] then
       redis.call('HDEL', confirmed_key, other)
     elseif other ~= worker and confirmed >= count then
       confirmations = confirmations + 1
@@ -132,11 +151,8 @@ local queue_ttl = int((max_wait + grace) / 1000 + 1000)
 
 -- Returns the other workers in a wait queue.
 local function other_waiters(queue)
-  redis.call('ZREMRANGEBYSCORE', queue, '-inf', int(now))
-  -- Expiries this far ahead were written before the clock went back.
-  redis.call('ZREMRANGEBYSCORE', queue, '(' .. int(now + max_wait + grace), '+inf')
   local found = {}
-  for _, other in ipairs(redis.call('ZRANGE', queue, 0, -1)) do
+  for _, other in ipairs(unexpired(queue, now + max_wait + grace)) do
     if other ~= worker then
       found[#found + 1] = other
     end
@@ -170,9 +186,11 @@ local yielded_key = KEYS[2] .. '|yielded'
 local granted = 0
 local shared = interval > 0 and local_until == 0
 if shared then
-  local yielded_tokens = tonumber(redis.call('GET', yielded_key))
-  local yields = class == 'bulk' and #other_waiters(queues.transactional) > 0
-  local waiting = other_waiters(queues[class])
+  -- Usually no worker waits, and one command shows that.
+  local is_contended = redis.call('EXISTS', queues.transactional, queues.bulk, yielded_key) > 0
+  local yielded_tokens = is_contended and tonumber(redis.call('GET', yielded_key))
+  local yields = is_contended and class == 'bulk' and #other_waiters(queues.transactional) > 0
+  local waiting = is_contended and other_waiters(queues[class]) or {}
   local ahead, last_expiry = count_ahead(waiting)
   local due = math.floor((yielded_tokens or 0) / ratio)
   local set_aside = 0
@@ -213,7 +231,9 @@ if shared then
     end
     return refuse(1, wait)
   end
-  redis.call('ZREM', queues[class], worker)
+  if is_contended then
+    redis.call('ZREM', queues[class], worker)
+  end
   if #waiting > 0 then
     redis.call('ZADD', last_grants, int(now), worker)
     redis.call('PEXPIRE', last_grants, queue_ttl)
