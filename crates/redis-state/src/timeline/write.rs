@@ -33,20 +33,22 @@ impl History {
         let mut commands = redis::pipe();
         let mut long = Vec::new();
         let mut early_by_job = Vec::new();
-        let of_one_message =
-            sorted.chunk_by(|a, b| (a.message, &a.tenant) == (b.message, &b.tenant));
-        for message in of_one_message {
+        for message in sorted.chunk_by(|a, b| (a.message, &a.tenant) == (b.message, &b.tenant)) {
             self.index(&mut commands, message);
-            for job in message.chunk_by(|a, b| a.job == b.job) {
-                let (early, late) =
-                    job.split_at(job.partition_point(|entry| entry.attempt <= early::LAST_ATTEMPT));
-                long.extend(self.record_late(&mut commands, late));
-                self.renew(&mut commands, job);
-                early_by_job.extend(Some(early).filter(|early| !early.is_empty()));
-            }
+        }
+        let jobs = sorted.chunk_by(|a, b| (a.job, &a.tenant) == (b.job, &b.tenant));
+        for job in self.create_new(jobs).await? {
+            let (early, late) =
+                job.split_at(job.partition_point(|entry| entry.attempt <= early::LAST_ATTEMPT));
+            long.extend(self.record_late(&mut commands, late));
+            self.renew(&mut commands, job);
+            early_by_job.extend(Some(early).filter(|early| !early.is_empty()));
         }
         while !early_by_job.is_empty() {
             early_by_job = self.record_early(early_by_job).await?;
+        }
+        if commands.is_empty() {
+            return Ok(());
         }
         let lengths: Vec<usize> = self.inner.link.run(&commands).await?;
         for (key, length) in long.iter().zip(lengths) {
@@ -81,6 +83,30 @@ impl History {
             expire.arg(&key).arg(ttl_millis).arg(condition);
             commands.add_command(expire).ignore();
         }
+    }
+
+    /// Creates the timelines of the `jobs` that were just accepted, with one command each. Returns the other jobs, and
+    /// those that have a timeline already.
+    async fn create_new<'a>(
+        &self,
+        jobs: impl Iterator<Item = &'a [&'a TimelineEntry]>,
+    ) -> Result<Vec<&'a [&'a TimelineEntry]>, RedisStateError> {
+        let (new, mut others): (Vec<_>, Vec<_>) = jobs.partition(|job| {
+            job[0].attempt == 0 && job.iter().all(|entry| entry.attempt <= early::LAST_ATTEMPT)
+        });
+        if new.is_empty() {
+            return Ok(others);
+        }
+        let mut create = redis::pipe();
+        for entries in &new {
+            let key = self.inner.keys.early_events(&entries[0].tenant, entries[0].job);
+            create.cmd("SET").arg(key).arg(with_entries(&[], entries));
+            create.arg("NX").arg("PX").arg(self.ttl_millis(entries.iter().copied()));
+        }
+        let is_created: Vec<bool> = self.inner.link.run(&create).await?;
+        let existing = new.into_iter().zip(is_created).filter(|(_, is_created)| !is_created);
+        others.extend(existing.map(|(job, _)| job));
+        Ok(others)
     }
 
     /// Adds the entries of each job to its early events. Returns the jobs that another process has written to in the
