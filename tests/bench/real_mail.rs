@@ -35,6 +35,8 @@ const SESSIONS: usize = 20;
 pub(crate) enum Shape {
     /// 10 KB, to 200 domains at 50 sites that reply at once.
     Usual,
+    /// The same with 50 KB.
+    Newsletter,
     /// The same with 100 KB.
     Large,
     /// 10 KB, to 1,000 sites that take 40 ms for a reply, and 300 ms for the final dot.
@@ -44,7 +46,11 @@ pub(crate) enum Shape {
 impl Shape {
     /// The size of a message, in bytes.
     pub(crate) fn size(self) -> usize {
-        if self == Self::Large { 100 << 10 } else { 10 << 10 }
+        match self {
+            Self::Usual | Self::Far => 10 << 10,
+            Self::Newsletter => 50 << 10,
+            Self::Large => 100 << 10,
+        }
     }
 
     fn sites(self) -> usize {

@@ -41,7 +41,7 @@ pub(crate) enum Scenario {
     Large,
     /// The same to 1,000 distant sites.
     Far,
-    /// The same mail as one newsletter, with values for each recipient.
+    /// The same mail as one newsletter of 50 KB, with values for each recipient.
     Newsletter,
     /// The same mail as a burst by gRPC, with transactional messages in between.
     Campaign,

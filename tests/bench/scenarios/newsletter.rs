@@ -1,4 +1,4 @@
-//! Real mail as one newsletter with values for each recipient, from a CSV file.
+//! Real mail as one newsletter of 50 KB with values for each recipient, from a CSV file.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::report::{Row, Table};
 use crate::run::Figures;
 use crate::scenarios::{Bench, WARM_UP};
 
-const RECIPIENTS: usize = 20_000;
+const RECIPIENTS: usize = 30_000;
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
     for (system, runs) in bench.in_turns(through).await? {
@@ -20,7 +20,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
 }
 
 async fn through(bench: &Bench, program: &Path) -> anyhow::Result<Figures> {
-    let receivers = Receivers::start(bench, Shape::Usual).await?;
+    let receivers = Receivers::start(bench, Shape::Newsletter).await?;
     let mut cell = receivers.start_cell(program, Processes::One).await?;
     tokio::join!(receivers.by_csv(WARM_UP / bench.part, &cell), sleep(START_UP)).0?;
     let recipients = RECIPIENTS / bench.part;
