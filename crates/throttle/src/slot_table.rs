@@ -16,7 +16,7 @@ use model::Class;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::aside::Aside;
+use self::aside::SetAsideSlots;
 use crate::Address;
 use crate::waiter::Waiter;
 
@@ -33,7 +33,7 @@ pub(crate) const MIN_SLOT_TIME: Duration = Duration::from_secs(3);
 pub(crate) struct SlotTable {
     /// The slots that count for the whole path.
     slots: BTreeMap<SlotId, SlotEntry>,
-    pub(crate) aside: Aside,
+    pub(crate) aside: SetAsideSlots,
     slot_waiters: BTreeMap<SlotWaiterId, SlotWaiter>,
     next_slot_waiter: SlotWaiterId,
     /// Decides which flow gets the next free slot.
@@ -82,7 +82,7 @@ impl SlotTable {
     pub(crate) fn new() -> Self {
         Self {
             slots: BTreeMap::new(),
-            aside: Aside::default(),
+            aside: SetAsideSlots::default(),
             slot_waiters: BTreeMap::new(),
             next_slot_waiter: 0,
             turns: RoundRobin::default(),

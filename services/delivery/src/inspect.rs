@@ -107,7 +107,7 @@ impl Inspection {
         for domain in asked.into_iter().chain(survey.domains()) {
             self.add_domain(&mut survey, domain);
         }
-        survey.into_parts(self.active_jobs(&question.job_ids), self.sites.tally())
+        survey.into_parts(self.active_jobs(&question.job_ids), self.sites.metrics())
     }
 
     /// The limits of the provider `name`, or of all if it is empty.

@@ -216,7 +216,7 @@ impl Limiter {
         unsaved.extend(changed.map(|state| (key(state.scope()), state)));
         unsaved.retain(|key, state| {
             let copy = self.saved.get(key).and_then(|record| record.value.ok());
-            state.outdates(copy.as_deref()) && (copy.is_some() || worth(state))
+            state.supersedes(copy.as_deref()) && (copy.is_some() || worth(state))
         });
         let store = |(key, state): (String, State)| async move {
             if let Err(error) = self.saved.set(&key, &state).await {

@@ -199,7 +199,7 @@ pub(crate) fn observe_sources(metrics: &Metrics, sources: &Arc<Sources>) {
 
 /// Records the metrics of settled jobs.
 #[derive(Debug)]
-pub(crate) struct Tally {
+pub(crate) struct DeliveryMetrics {
     outcomes: Counter,
     refusals: Counter,
     source_outcomes: Counter,
@@ -211,7 +211,7 @@ pub(crate) struct Tally {
     tenants: Names,
 }
 
-impl Tally {
+impl DeliveryMetrics {
     /// Built-in and `configured` providers get their own label. All others share one: they are
     /// named after hosts, so their number is unbounded.
     pub(crate) fn new(metrics: &Metrics, configured: impl IntoIterator<Item = Provider>) -> Self {
@@ -220,7 +220,7 @@ impl Tally {
             built_in.iter().flat_map(Providers::names).map(String::from).collect();
         let configured = configured.into_iter().map(|provider| provider.to_string());
         let named: Vec<String> = built_in.into_iter().chain(configured).collect();
-        let tally = Self {
+        let this = Self {
             outcomes: metrics.counter(&OUTCOMES),
             refusals: metrics.counter(&REFUSALS),
             source_outcomes: metrics.counter(&SOURCE_OUTCOMES),
@@ -231,17 +231,17 @@ impl Tally {
             providers: Names::closed(named.clone()),
             tenants: Names::first(TENANTS),
         };
-        tally.expect(OTHER);
-        tally.expect(UNKNOWN);
+        this.expect(OTHER);
+        this.expect(UNKNOWN);
         // Start the series at zero: Prometheus ignores increments before the first sample, and a
         // campaign can end within one export interval.
         for (provider, class) in named.iter().flat_map(|name| Class::ALL.map(|class| (name, class)))
         {
             for outcome in ["delivered", "deferred", "bounced"] {
-                tally.outcomes.add(0, &[provider, class.as_str(), outcome]);
+                this.outcomes.add(0, &[provider, class.as_str(), outcome]);
             }
         }
-        tally
+        this
     }
 
     /// How `provider` is labelled.

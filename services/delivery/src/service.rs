@@ -35,9 +35,9 @@ use crate::judge::Judge;
 use crate::limiter::Limiter;
 use crate::message::bodies::Bodies;
 use crate::message::body_cache::BodyCache;
-use crate::message::recipient_copy::Copier;
+use crate::message::recipient_copy::Personalizer;
 use crate::message::signatures::Signatures;
-use crate::metrics::{self, Tally};
+use crate::metrics::{self, DeliveryMetrics};
 use crate::policy::Policies;
 use crate::problems;
 use crate::pull::intake::Intake;
@@ -226,7 +226,7 @@ async fn assemble(
         clock: Arc::clone(&clock),
         ack_wait: queue.ack_wait(),
         proven_domains: settle::proven_domains(),
-        tally: Tally::new(&metrics, config.named_providers()),
+        metrics: DeliveryMetrics::new(&metrics, config.named_providers()),
         traces,
         traffic: Arc::default(),
         detector: Arc::new(ProblemDetector::default()),
@@ -247,7 +247,7 @@ async fn assemble(
         screen: screen.clone(),
         body_cache: BodyCache::new(bodies),
         bodies: Bodies::new(config.window_bytes.0),
-        copier: Copier { token_keys, link_keys, directory },
+        personalizer: Personalizer { token_keys, link_keys, directory },
         cpu: Cpu::new(tasks.clone()),
         hook,
         send_locks: SendLocks::new(history.clone(), queue.ack_wait()),

@@ -26,7 +26,7 @@ use self::traffic::Traffic;
 use crate::cache::{Cache, Expiry};
 use crate::job::ActiveJob;
 use crate::judge::Judgement;
-use crate::metrics::Tally;
+use crate::metrics::DeliveryMetrics;
 
 /// The first delay before a waiting job is published again. It doubles up to [`MAX_RETRY_DELAY`], so
 /// that retries do not overload a full queue.
@@ -84,7 +84,7 @@ pub(crate) struct Settler {
     pub(crate) ack_wait: Duration,
     /// The domains that have accepted mail lately. Their jobs go before those for other domains.
     pub(crate) proven_domains: Cache<Domain, ()>,
-    pub(crate) tally: Tally,
+    pub(crate) metrics: DeliveryMetrics,
     pub(crate) traces: Traces,
     /// Recent results, for operators.
     pub(crate) traffic: Arc<Traffic>,
@@ -115,10 +115,11 @@ impl Settler {
         if event.kind == EventKind::Delivered {
             self.proven_domains.insert(active.job.destination().clone(), ());
         }
-        self.tally.settled(&active, event);
+        self.metrics.settled(&active, event);
         trace::record(&self.traces, &active, event);
         self.traffic.record_attempt(event);
-        self.detector.record(&judgement, |provider| self.tally.label(provider) != telemetry::OTHER);
+        self.detector
+            .record(&judgement, |provider| self.metrics.label(provider) != telemetry::OTHER);
         let settled = match event.next_attempt_at {
             Some(at) => {
                 drop(signal);

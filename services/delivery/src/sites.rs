@@ -17,7 +17,7 @@ use crate::config::{Config, Transport, TransportTable};
 use crate::connect::waits::Waits;
 use crate::job::ActiveJob;
 use crate::judge::Judge;
-use crate::metrics::Tally;
+use crate::metrics::DeliveryMetrics;
 use crate::session::sender::Sender;
 use crate::session::{self, open};
 use crate::site::Site;
@@ -110,8 +110,8 @@ impl Sites {
     }
 
     /// The metrics recorder that all sites share.
-    pub(crate) fn tally(&self) -> &Tally {
-        &self.sender.settler.tally
+    pub(crate) fn metrics(&self) -> &DeliveryMetrics {
+        &self.sender.settler.metrics
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Site>> {
@@ -202,7 +202,7 @@ impl Sites {
             }
         };
         let sources = placement.pool.members.iter().map(source).collect();
-        self.tally().expect_mail_for(provider);
+        self.metrics().expect_mail_for(provider);
         Site::new(placement, sources, transport, self.window / LARGE_PART)
     }
 

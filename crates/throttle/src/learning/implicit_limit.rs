@@ -40,7 +40,7 @@ const MIN_RATE: f64 = 1.0;
 const GROWTH: f64 = 1.05;
 /// How long a trial that has helped is remembered, and its limit applies.
 const MEMORY: Seconds = 600.0;
-/// Noise is tolerated for this time, or for this multiple of its trial. The time doubles with each trial that fails.
+/// A baseline is tolerated for this time, or for this multiple of its trial. The time doubles with each trial that fails.
 const MIN_REST: Seconds = 30.0;
 const REST_TRIALS: f64 = 10.0;
 
@@ -69,7 +69,7 @@ pub(crate) struct ImplicitLimit {
     helped_at: Option<Seconds>,
     /// The rate, and when it was found.
     limit: Option<(f64, Seconds)>,
-    noise: Noise,
+    noise: BaselineRefusals,
     /// The tenants with refusals since the first trial, as in [`Counts`].
     refused_of: u64,
 }
@@ -94,7 +94,7 @@ struct RateProbe {
 
 /// A share of refusals that does not depend on our rate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-struct Noise {
+struct BaselineRefusals {
     share: f64,
     since: Seconds,
     rest: Seconds,
@@ -270,7 +270,7 @@ impl ImplicitLimit {
     }
 
     fn is_alarming(&self, counts: Counts, now: Seconds) -> bool {
-        let Noise { share, since, rest } = self.noise;
+        let BaselineRefusals { share, since, rest } = self.noise;
         let noise = if now < since + rest { share } else { 0.0 };
         let error = (noise * (1.0 - noise) / f64::from(counts.tried.max(1))).sqrt();
         counts.refused >= SAMPLE_REFUSALS
@@ -293,8 +293,11 @@ impl ImplicitLimit {
             both += sample.counts;
             let rest = (2.0 * self.noise.rest).max(REST_TRIALS * sample.time);
             self.helped_at = None;
-            self.noise =
-                Noise { share: both.share(), since: now, rest: rest.clamp(MIN_REST, HOUR) };
+            self.noise = BaselineRefusals {
+                share: both.share(),
+                since: now,
+                rest: rest.clamp(MIN_REST, HOUR),
+            };
         } else {
             return;
         }

@@ -145,7 +145,7 @@ impl Inner {
     /// Adopts the snapshot of the limiter's state, if it is newer.
     pub(crate) fn restore(&self, limiter: &PathLimiter) {
         if let Some(state) = self.backup.get().and_then(|backup| backup.0(&limiter.scope)) {
-            limiter.tracker().adopt(&state, now());
+            limiter.tracker().merge(&state, now());
             limiter.refresh();
         }
     }
@@ -196,7 +196,7 @@ impl Inner {
             match newer {
                 Some((version, bytes)) => {
                     if let Ok(state) = State::read(&bytes) {
-                        tracker.adopt(&state, now);
+                        tracker.merge(&state, now);
                     }
                     // A state that cannot be read is replaced.
                     tracker.state.version = tracker.state.version.max(version);

@@ -124,7 +124,7 @@ impl State {
     }
 
     /// Whether it is newer than `copy`, and differs from it in more than the counts of replies.
-    pub fn outdates(&self, copy: Option<&Self>) -> bool {
+    pub fn supersedes(&self, copy: Option<&Self>) -> bool {
         let now = timestamp(self.changed_at);
         let nothing = Self::new(self.scope.clone());
         let copy = copy.unwrap_or(&nothing);
@@ -134,7 +134,7 @@ impl State {
 
     /// Adopts `other` if it is newer. Counters are merged in any case: they may have diverged while
     /// Redis was down.
-    pub(crate) fn adopt(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         let mut sent = std::mem::take(&mut self.sent);
         sent.merge(&other.sent);
         if other.version > self.version {

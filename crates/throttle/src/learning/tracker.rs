@@ -266,13 +266,13 @@ impl Tracker {
     /// Makes a proposal this worker's state.
     pub(crate) fn commit(&mut self, (state, reservation): (State, CapReservation), now: Seconds) {
         self.reservation = reservation;
-        self.adopt(&state, now);
+        self.merge(&state, now);
     }
 
     /// Adopts `state` if it is newer.
-    pub(crate) fn adopt(&mut self, state: &State, now: Seconds) {
+    pub(crate) fn merge(&mut self, state: &State, now: Seconds) {
         let before = self.state.pace.valid_from();
-        self.state.adopt(state);
+        self.state.merge(state);
         self.state.forget_old(now);
         if self.state.pace.valid_from() > before {
             self.observations.replies = super::rate_rule::Replies::default();

@@ -9,12 +9,12 @@ use super::SlotId;
 use crate::Address;
 
 #[derive(Debug, Default)]
-pub(crate) struct Aside {
+pub(crate) struct SetAsideSlots {
     slots: BTreeMap<SlotId, Address>,
     counts: HashMap<Address, usize>,
 }
 
-impl Aside {
+impl SetAsideSlots {
     pub(crate) fn insert(&mut self, id: SlotId, address: &Address) {
         self.slots.insert(id, address.clone());
         *self.counts.entry(address.clone()).or_default() += 1;

@@ -21,7 +21,7 @@ pub(crate) async fn follow(metrics: Metrics, sites: Sites, shutdown: Shutdown) {
         by_source
             .set(sources.map(|(source, open)| ([source.path.source.as_str()], f64::from(open))));
         connections.set(all.iter().map(|site| {
-            let provider = sites.tally().label(site.provider());
+            let provider = sites.metrics().label(site.provider());
             ([provider], f64::from(site.connections()))
         }));
         tokio::select! {

@@ -12,7 +12,7 @@ use routing::Route;
 use throttle::Scope;
 
 use crate::job::duplicates::Wait;
-use crate::metrics::Tally;
+use crate::metrics::DeliveryMetrics;
 use crate::settle::traffic::{Counts, Key, LastAttempts};
 use crate::site::Site;
 
@@ -154,7 +154,7 @@ impl Survey {
     }
 
     /// The encoded response, in parts that each fit into a NATS message.
-    pub(super) fn into_parts(self, jobs: Vec<HeldJob>, tally: &Tally) -> Vec<Bytes> {
+    pub(super) fn into_parts(self, jobs: Vec<HeldJob>, metrics: &DeliveryMetrics) -> Vec<Bytes> {
         let with_rows = self.domains().into_iter().collect::<HashSet<Domain>>();
         let others = self.domain_providers.iter().filter(|(domain, _)| !with_rows.contains(domain));
         let others = others.map(|(domain, provider)| Traffic {
@@ -170,7 +170,7 @@ impl Survey {
         let traffic = self.rows.iter().flat_map(|row| self.traffic(row));
         let traffic: Vec<Traffic> = traffic.chain(others).chain(unrouted).collect();
         let providers: Vec<ProviderTraffic> =
-            self.providers.iter().map(|row| provider_row(row, tally)).collect();
+            self.providers.iter().map(|row| provider_row(row, metrics)).collect();
         let traffic = traffic
             .chunks(ROWS)
             .map(|rows| WorkerAnswer { traffic: rows.to_vec(), ..WorkerAnswer::default() });
@@ -211,7 +211,10 @@ impl Survey {
     }
 }
 
-fn provider_row((provider, row): (&Provider, &ProviderRow), tally: &Tally) -> ProviderTraffic {
+fn provider_row(
+    (provider, row): (&Provider, &ProviderRow),
+    metrics: &DeliveryMetrics,
+) -> ProviderTraffic {
     let failure = row.last.failure.as_ref();
     let last_failure = failure.filter(|failure| Some(failure.at) > row.last.delivered_at);
     let silence = last_failure.and_then(|failure| Some((failure.silence?, failure.text.clone())));
@@ -221,7 +224,7 @@ fn provider_row((provider, row): (&Provider, &ProviderRow), tally: &Tally) -> Pr
         }
         _ => row.limit.clone(),
     };
-    let label = tally.label(provider);
+    let label = metrics.label(provider);
     ProviderTraffic {
         provider: provider.to_string(),
         label: label.to_owned(),

@@ -45,7 +45,7 @@ pub(crate) enum RelaySuspicion {
 }
 
 /// The recent replies of one relay.
-pub(crate) struct RelayAnswers {
+pub(crate) struct RelayReplies {
     /// Only the groups that have had a refusal.
     seen: Cache<Group, Arc<Mutex<Seen>>>,
     /// Retries come in the order of their refusals, so a full LRU cache would evict each job just before its retry.
@@ -94,7 +94,7 @@ struct Deferred {
     doubts: [Option<RelaySuspicion>; 3],
 }
 
-impl Default for RelayAnswers {
+impl Default for RelayReplies {
     fn default() -> Self {
         Self {
             seen: Cache::new(MAX_GROUPS, Expiry::Never),
@@ -103,7 +103,7 @@ impl Default for RelayAnswers {
     }
 }
 
-impl RelayAnswers {
+impl RelayReplies {
     /// Records the reply to an attempt of `job` that started at `began`. If a rejection may apply
     /// to our account, changes `judgement` so that the job is deferred and its recipient is not
     /// blamed.

@@ -18,7 +18,7 @@ use tokens::{Keys, Purpose, Token};
 use tracking::{LinkKeys, Mail, PLACEHOLDER, Rewriter};
 
 /// Personalizes bodies. One per worker.
-pub(crate) struct Copier {
+pub(crate) struct Personalizer {
     /// Without these keys, tracked links still redirect, but no clicks are recorded.
     pub(crate) token_keys: Option<Keys>,
     /// Without these keys, links that contain template values are not tracked.
@@ -26,7 +26,7 @@ pub(crate) struct Copier {
     pub(crate) directory: Directory<DirectoryRecord>,
 }
 
-impl Copier {
+impl Personalizer {
     /// The copy of `body` for `job`. If a blank cannot be read, the blanks stay open, and the copy cannot be sent.
     pub(crate) fn copy(&self, job: &Job, body: Bytes) -> Bytes {
         if !job.has_recipient_copy() {

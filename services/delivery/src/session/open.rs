@@ -39,7 +39,7 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedCo
     let (mut claim, permit) = admit(sender, site, host).await?;
     let begun = sender.clock.now();
     let connector = &claim.source().active_source.connector;
-    sender.settler.tally.expect_mail_on(&permit.target.path);
+    sender.settler.metrics.expect_mail_on(&permit.target.path);
     let mut permits =
         Permits { sender, site, source: claim.source(), host: host.clone(), current: Some(permit) };
     let connecting = connector.connect_within(&site.route, &mx_hosts, site.transport, &mut permits);

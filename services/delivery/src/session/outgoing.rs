@@ -312,7 +312,7 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
     let shared = match &job.body {
         Body::Inline(bytes) => {
             let body = unpack(job, bytes).filter(|body| matches_checksum(job, body));
-            return body.map(|body| sender.copier.copy(job, body)).ok_or_else(|| {
+            return body.map(|body| sender.personalizer.copy(job, body)).ok_or_else(|| {
                 tracing::error!(job = %job.id, "job's checksum does not match, quarantining it");
                 let detail = "the stored message does not match its checksum";
                 quarantined(sender, active, detail)
@@ -326,7 +326,7 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition>
         if job.has_recipient_copy() && !matches_checksum(job, &body) {
             return Err(BodyError::Corrupt);
         }
-        Ok(sender.copier.copy(job, body))
+        Ok(sender.personalizer.copy(job, body))
     };
     // A personalized copy is never shared between sessions. It needs a name only to count against
     // the memory limit.

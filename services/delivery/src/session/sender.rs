@@ -23,7 +23,7 @@ use crate::judge::{Judge, Judgement};
 use crate::limiter::Limiter;
 use crate::message::bodies::Bodies;
 use crate::message::body_cache::BodyCache;
-use crate::message::recipient_copy::Copier;
+use crate::message::recipient_copy::Personalizer;
 use crate::message::signatures::Signatures;
 use crate::session::cpu::Cpu;
 use crate::settle::{CompletionSignal, Settler};
@@ -39,7 +39,7 @@ pub(crate) struct Sender {
     pub(crate) body_cache: BodyCache,
     pub(crate) screen: Screen,
     pub(crate) bodies: Bodies,
-    pub(crate) copier: Copier,
+    pub(crate) personalizer: Personalizer,
     pub(crate) cpu: Cpu,
     pub(crate) hook: Option<Arc<dyn Hook>>,
     pub(crate) send_locks: SendLocks,

@@ -7,13 +7,13 @@ use parking_lot::Mutex;
 
 use crate::connect::Connector;
 use crate::connect::dial::SourceFault;
-use crate::judge::relay::RelayAnswers;
+use crate::judge::relay::RelayReplies;
 
 /// A source with its connector and health state.
 pub(crate) struct ActiveSource {
     pub(crate) connector: Connector,
     /// The relay's recent replies, if the source is a relay.
-    pub(crate) answers: Option<RelayAnswers>,
+    pub(crate) answers: Option<RelayReplies>,
     /// Whether `outage` is empty. Each job reads this for each source of its pool.
     works: AtomicBool,
     /// The last error, and the time of the first.
@@ -23,7 +23,7 @@ pub(crate) struct ActiveSource {
 impl ActiveSource {
     pub(super) fn new(connector: Connector) -> Self {
         Self {
-            answers: connector.relay().map(|_| RelayAnswers::default()),
+            answers: connector.relay().map(|_| RelayReplies::default()),
             connector,
             works: AtomicBool::new(true),
             outage: Mutex::default(),

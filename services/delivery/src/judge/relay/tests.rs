@@ -19,7 +19,7 @@ type Author = fn(u8) -> (&'static str, String);
 
 struct Relay {
     judge: Judge,
-    answers: RelayAnswers,
+    answers: RelayReplies,
     stage: SmtpStage,
     now: Timestamp,
     attempts: HashMap<u8, u32>,
@@ -34,7 +34,7 @@ impl Relay {
                 classifier: Classifier::builtin(),
                 backoff: Backoff::new(delays.into()).unwrap(),
             },
-            answers: RelayAnswers::default(),
+            answers: RelayReplies::default(),
             stage: SmtpStage::RcptTo,
             now: job().accepted_at,
             attempts: HashMap::new(),
@@ -90,7 +90,7 @@ fn a_refusal_of_every_message_bounces_none_and_blames_nobody() {
     for stage in [MailFrom, RcptTo, Data, EndOfData] {
         for line in [UNKNOWN, DEAD, SPAM, "554 5.2.2 Mailbox full", "550 5.2.1 Account disabled"] {
             relay.stage = stage;
-            relay.answers = RelayAnswers::default();
+            relay.answers = RelayReplies::default();
             relay.says(99, OK);
             for number in (0..10).cycle().take(100) {
                 let event = relay.says(number, line);
