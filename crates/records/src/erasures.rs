@@ -29,7 +29,10 @@ impl Erasures {
     /// Uses the tombstones in `known`, and drops the expired ones in `tasks`.
     pub(crate) fn start(known: Directory<Erasure>, queue: &Queue, tasks: &Tasks) -> Self {
         let retention = queue.retention();
-        tasks.keep("drop expired tombstones", sweep(known.clone(), retention.tombstones()));
+        tasks.spawn_until_shutdown(
+            "drop expired tombstones",
+            sweep(known.clone(), retention.tombstones()),
+        );
         Self { known, retention }
     }
 

@@ -43,7 +43,7 @@ impl Leader {
         let (leads, leader) = watch::channel(false);
         let candidate =
             LeaseCandidate { service, id: Uuid::now_v7(), leases, clock: Arc::clone(clock), leads };
-        tasks.keep_draining("keep the lease", candidate.run(tasks.shutdown().clone()));
+        tasks.spawn_draining("keep the lease", candidate.run(tasks.shutdown().clone()));
         Self(leader)
     }
 

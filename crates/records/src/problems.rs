@@ -77,7 +77,7 @@ impl Problems {
             let problem = || kinds::NATS_DOWN.about("", "No nats-server is connected.");
             Vec::from_iter((!queue.is_connected()).then(problem))
         });
-        tasks.keep("list problems", problems.clone().renew());
+        tasks.spawn_until_shutdown("list problems", problems.clone().renew());
         problems
     }
 

@@ -76,7 +76,7 @@ impl Records {
         let Shared { queue, tasks, cancellations, .. } = &*self.0;
         let cancellations = cancellations.get_or_init(|| {
             let (cancellations, following) = queue.cancellations();
-            tasks.keep("cancellations", following);
+            tasks.spawn_until_shutdown("cancellations", following);
             cancellations
         });
         self.load(cancellations.loaded()).await;
@@ -117,7 +117,7 @@ impl Records {
                 let dispatch = Arc::clone(
                     place.insert(Arc::new(Mutex::new(Dispatcher::new(K::BUCKET, cache)))),
                 );
-                tasks.keep(
+                tasks.spawn_until_shutdown(
                     K::BUCKET.as_str(),
                     bucket.follow(move |update| dispatch.lock().apply(update)),
                 );

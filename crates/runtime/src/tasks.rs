@@ -1,7 +1,7 @@
 //! Named tasks, which a shutdown waits for.
 //!
 //! A connection, a call or a job is [spawned](Tasks::spawn), and its panic ends only that. Every
-//! other task is vital: it is started with [`keep`](Tasks::keep), and its failure ends the process
+//! other task is vital: it is started with [`Tasks::spawn_until_shutdown`], and its failure ends the process
 //! (ADR 71).
 
 use std::collections::BTreeMap;
@@ -138,13 +138,17 @@ impl Tasks {
 
     /// Runs `future` until shutdown, and drops it then. If it ends or panics before, that shuts the service down.
     #[track_caller]
-    pub fn keep(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
-        self.keep_draining(name, self.shutdown.token().run_until_cancelled_owned(future).map(drop));
+    pub fn spawn_until_shutdown(
+        &self,
+        name: &'static str,
+        future: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.spawn_draining(name, self.shutdown.token().run_until_cancelled_owned(future).map(drop));
     }
 
-    /// Like [`Self::keep`], for a `future` that sees the shutdown itself, and then finishes its work.
+    /// Like [`Self::spawn_until_shutdown`], for a `future` that sees the shutdown itself, and then finishes its work.
     #[track_caller]
-    pub fn keep_draining(
+    pub fn spawn_draining(
         &self,
         name: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
@@ -280,8 +284,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_kept_task_that_ends_ends_the_service() {
         let tasks = Tasks::new(Shutdown::default());
-        tasks.keep("other", std::future::pending());
-        tasks.keep("watch", async {});
+        tasks.spawn_until_shutdown("other", std::future::pending());
+        tasks.spawn_until_shutdown("watch", async {});
         assert_eq!(failure(&tasks).await.unwrap(), "watch: ended before the shutdown");
     }
 
@@ -289,7 +293,7 @@ mod tests {
     async fn a_kept_task_that_panics_ends_the_process_that_it_outlives() {
         let process = Shutdown::default();
         let tasks = Tasks::with_own_shutdown(&process);
-        tasks.keep("watch", async { panic!("no") });
+        tasks.spawn_until_shutdown("watch", async { panic!("no") });
         assert!(failure(&tasks).await.unwrap().starts_with("watch: "));
         assert!(process.is_requested());
     }
@@ -299,8 +303,8 @@ mod tests {
         let tasks = Tasks::new(Shutdown::default());
         let (flush, mut flushed) = tokio::sync::oneshot::channel();
         let shutdown = tasks.shutdown().clone();
-        tasks.keep("watch", std::future::pending());
-        tasks.keep_draining("writer", async move {
+        tasks.spawn_until_shutdown("watch", std::future::pending());
+        tasks.spawn_draining("writer", async move {
             shutdown.requested().await;
             tokio::time::sleep(Duration::from_secs(5)).await;
             flush.send(()).unwrap();

@@ -55,9 +55,12 @@ impl ProblemsService {
         metrics: &Metrics,
         tasks: &Tasks,
     ) -> Self {
-        tasks.keep("gather problems", problems.clone().gather());
-        tasks.keep("count problems", count(problems.clone(), metrics.clone()));
-        tasks.keep("answer doctor", serve_doctor_requests(problems.clone(), queue.clone()));
+        tasks.spawn_until_shutdown("gather problems", problems.clone().gather());
+        tasks.spawn_until_shutdown("count problems", count(problems.clone(), metrics.clone()));
+        tasks.spawn_until_shutdown(
+            "answer doctor",
+            serve_doctor_requests(problems.clone(), queue.clone()),
+        );
         Self { problems: problems.clone(), notifier }
     }
 }

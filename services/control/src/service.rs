@@ -145,7 +145,7 @@ async fn start_services(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyho
         opt_outs: queue.opt_outs(),
     };
     let until = tasks.shutdown().clone();
-    tasks.keep_draining("project timelines", timelines::run(feed.clone(), history.clone(), until));
+    tasks.spawn_draining("project timelines", timelines::run(feed.clone(), history.clone(), until));
     guard::start(records, directory, leader.clone(), deps.log.clone(), clock, tasks).await;
     let notifier =
         notices::start(notice_deps(&deps, access, &webhooks), records, &leader, tasks).await;
@@ -195,7 +195,7 @@ fn watch_for_losses(deps: &Deps, leader: &Leader, tasks: &Tasks) {
             leader: leader.clone(),
             clock: Arc::clone(&deps.clock),
         };
-        tasks.keep("find overdue mail", overdue.run());
+        tasks.spawn_until_shutdown("find overdue mail", overdue.run());
     }
 }
 
@@ -216,7 +216,7 @@ async fn operations(
     let problems = deps.records.problems();
     let (snapshots, taking) =
         Snapshots::follow(&deps.queue, &rules, &deps.metrics, problems.local_reporter());
-    tasks.keep("count waiting mail", taking);
+    tasks.spawn_until_shutdown("count waiting mail", taking);
     OperationsService {
         snapshots,
         problems: problems.clone(),

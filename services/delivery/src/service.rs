@@ -127,9 +127,12 @@ impl Delivery {
         let sites = intake.sites.clone();
         let in_progress = intake.duplicates.clone();
         let bodies = intake.settler.bodies.clone();
-        tasks.keep_draining("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
+        tasks.spawn_draining("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
         serve_inspection(&queue, &intake, members, &measured, &tasks);
-        tasks.keep("report problems", problems::report(Arc::clone(&intake), dns, list));
+        tasks.spawn_until_shutdown(
+            "report problems",
+            problems::report(Arc::clone(&intake), dns, list),
+        );
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
         observe(&queue, sites.clone(), health, measured, &tasks);
@@ -159,7 +162,7 @@ fn serve_inspection(
     let runnable = Runnable::observed_by(metrics, members);
     let inspection = Inspection::of(intake, runnable);
     let queue = queue.clone();
-    tasks.keep("serve inspection", inspection.answer(queue, Arc::clone(members)));
+    tasks.spawn_until_shutdown("serve inspection", inspection.answer(queue, Arc::clone(members)));
 }
 
 /// Returns the waiting jobs to the queue, and finishes the others within `deadline`. Consumes
@@ -182,9 +185,9 @@ fn observe(queue: &Queue, sites: Sites, health: ServiceHealth, metrics: Metrics,
         Readiness::ready_if(queue.is_connected(), problem)
     };
     let until = tasks.shutdown().clone();
-    tasks.keep_draining("measure sites", site_counts::follow(metrics, sites, until));
+    tasks.spawn_draining("measure sites", site_counts::follow(metrics, sites, until));
     let until = tasks.shutdown().clone();
-    tasks.keep_draining("report readiness", health.follow(check, until));
+    tasks.spawn_draining("report readiness", health.follow(check, until));
 }
 
 /// Builds the pipeline, from its last step to its first.
@@ -284,9 +287,11 @@ async fn assemble(
 /// Opens the store of shared bodies, and removes those that no job needs.
 async fn shared_bodies(queue: &queue::Queue, tasks: &Tasks) -> anyhow::Result<queue::SharedBodies> {
     let bodies = queue.bodies().await.context("open the store of bodies")?;
-    tasks
-        .keep("record the ends of jobs with shared bodies", bodies.clone().run_ended_jobs_writer());
-    tasks.keep("remove expired bodies", bodies.clone().keep_removing_expired());
+    tasks.spawn_until_shutdown(
+        "record the ends of jobs with shared bodies",
+        bodies.clone().run_ended_jobs_writer(),
+    );
+    tasks.spawn_until_shutdown("remove expired bodies", bodies.clone().keep_removing_expired());
     Ok(bodies)
 }
 
@@ -301,8 +306,11 @@ fn sources(
     let clock = Arc::clone(&deps.clock);
     let sources = Arc::new(Sources::new(directory, configured, deps.sealer.clone(), clock));
     metrics::observe_sources(&deps.metrics, &sources);
-    tasks.keep("watch sources", Arc::clone(&sources).watch());
-    tasks.keep("try sources", Arc::clone(&sources).serve_source_checks(deps.queue.clone()));
+    tasks.spawn_until_shutdown("watch sources", Arc::clone(&sources).watch());
+    tasks.spawn_until_shutdown(
+        "try sources",
+        Arc::clone(&sources).serve_source_checks(deps.queue.clone()),
+    );
     sources
 }
 
@@ -342,7 +350,7 @@ fn limiter(
     let warm_ups = queue_state.warm_ups.clone();
     let limiter = Arc::new(Limiter::new(config, directory, saved, warm_ups, throttle, clock)?);
     limits::observe(&deps.metrics, &limiter);
-    tasks.keep("store learned limits", Arc::clone(&limiter).keep());
+    tasks.spawn_until_shutdown("store learned limits", Arc::clone(&limiter).keep());
     Ok(limiter)
 }
 

@@ -29,9 +29,12 @@ pub(crate) async fn start(
     deps: &Deps,
     tasks: &Tasks,
 ) -> Result<(), QueueError> {
-    tasks.keep("expire content", expire(log.clone(), Arc::clone(&deps.clock)));
+    tasks.spawn_until_shutdown("expire content", expire(log.clone(), Arc::clone(&deps.clock)));
     let stream = deps.queue.open_contents().await?;
-    tasks.keep("write content", ContentWriter { stream, log, forgotten, metrics }.run());
+    tasks.spawn_until_shutdown(
+        "write content",
+        ContentWriter { stream, log, forgotten, metrics }.run(),
+    );
     Ok(())
 }
 

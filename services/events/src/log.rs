@@ -56,7 +56,7 @@ pub(crate) fn start(
 ) {
     let fullness = SizeMonitor::new(deps.records.problems().reporter());
     let log = Log { log, feed, forgotten, clock: Arc::clone(&deps.clock), metrics, fullness };
-    tasks.keep("write the message log", log.run());
+    tasks.spawn_until_shutdown("write the message log", log.run());
 }
 
 impl Log {

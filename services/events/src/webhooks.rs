@@ -88,11 +88,11 @@ pub(crate) async fn start(
     let notices = outboxes.notices().await.context("follow the outboxes")?;
     let tests = queue.requests(Topic::WebhookTest).await.context("wait for tests")?;
     let (running, heartbeats) = queue.webhook_senders();
-    tasks.keep("find other senders", heartbeats);
+    tasks.spawn_until_shutdown("find other senders", heartbeats);
     let (recorder, record) = queue.event_recorder(api::encode_batch);
-    tasks.keep("record events of webhooks", record);
+    tasks.spawn_until_shutdown("record events of webhooks", record);
     let testing = test_requests::answer(tests, Arc::clone(&client), tasks.clone());
-    tasks.keep("answer tests", testing);
+    tasks.spawn_until_shutdown("answer tests", testing);
     let shared = Arc::new(Shared {
         directory,
         room: OutboxCapacity::new(outboxes.clone()),
@@ -106,9 +106,9 @@ pub(crate) async fn start(
         metrics: WebhookMetrics::new(&deps.metrics),
         tasks: tasks.clone(),
     });
-    tasks.keep_draining("queue webhooks", fan_out::run(Arc::clone(&shared)));
+    tasks.spawn_draining("queue webhooks", fan_out::run(Arc::clone(&shared)));
     let watching = gaps::watch(Arc::clone(&shared), running.clone());
-    tasks.keep("watch for gaps", watching);
+    tasks.spawn_until_shutdown("watch for gaps", watching);
     tasks.spawn_vital("run senders", senders::run(shared, running, notices));
     Ok(())
 }

@@ -158,9 +158,9 @@ impl Feedback {
             let router = unsubscribe::router(inbox, tenants).merge(links);
             pages.open(router.clone(), 0);
             let serving = serve_http(listener, MAX_WEB_CONNECTIONS, tasks.clone(), router);
-            tasks.keep_draining("serve the unsubscribe page and links", serving);
+            tasks.spawn_draining("serve the unsubscribe page and links", serving);
         }
-        tasks.keep_draining(
+        tasks.spawn_draining(
             "report readiness",
             deps.health.follow(readiness, tasks.shutdown().clone()),
         );
@@ -248,7 +248,7 @@ async fn check_blocklists(
         clock: Arc::clone(&deps.clock),
     };
     let leader = Leader::start(&deps.records, "feedback", &deps.clock, background).await;
-    background.keep("check blocklists", checker.run(leader));
+    background.spawn_until_shutdown("check blocklists", checker.run(leader));
     Ok(())
 }
 

@@ -131,7 +131,7 @@ impl Ingest {
         let people = People { records: deps.records.follow().await, directory: directory.clone() };
         let keys = Arc::new(Keys::new(config.keys(), aws, people, history, clock));
         let flush_uses = Arc::clone(&keys).flush_uses(tasks.shutdown().clone());
-        tasks.keep_draining("keep uses of API keys", flush_uses);
+        tasks.spawn_draining("keep uses of API keys", flush_uses);
         Access {
             directory,
             keys,
@@ -159,7 +159,7 @@ impl Ingest {
         let Services { routes, agent } =
             start_services(config.clone(), &access, routes, &deps, &tasks).await?;
         let Access { keys, memory, .. } = access;
-        tasks.keep(
+        tasks.spawn_until_shutdown(
             "queue system mail",
             system_mail::run(letters, deps.system_sender.clone(), agent.clone()),
         );
@@ -173,7 +173,7 @@ impl Ingest {
         };
         if let Some(certificate) = certificate {
             certificate.observe(&deps.metrics);
-            tasks.keep("follow the certificate", certificate.follow());
+            tasks.spawn_until_shutdown("follow the certificate", certificate.follow());
         }
         tracing::info!(address = %listener.local_addr()?, "ingest listening");
         let clients = Tasks::new(tasks.shutdown().clone());
@@ -220,7 +220,7 @@ async fn start_services(
     let largest_call = Memory::largest_call(config.memory);
     let agent = agent(config, memory, deps, readiness, directory.clone(), tasks).await?;
     let bouncer = bouncer(deps, directory.clone(), agent.clone()).await;
-    tasks.keep_draining("send bounce mail", bouncer.run(tasks.shutdown().clone()));
+    tasks.spawn_draining("send bounce mail", bouncer.run(tasks.shutdown().clone()));
     let erasures = deps.records.erasures().await;
     let routes = routes
         .add_service(health)

@@ -98,7 +98,8 @@ impl SmtpListeners {
                 settings: settings(config, &hostname, mode, self.tls.clone()),
                 mode,
             });
-            clients.keep("smtp listener", listening.serve(listener, clients.clone()));
+            clients
+                .spawn_until_shutdown("smtp listener", listening.serve(listener, clients.clone()));
         }
         Ok(())
     }

@@ -282,7 +282,10 @@ async fn run_service(service: Service, config: Config, additions: Additions) -> 
         // The health port answers until the process exits, also while the services shut down.
         let port_tasks = Tasks::with_own_shutdown(&shutdown);
         if service.has_health_port() {
-            port_tasks.keep("notify systemd", runtime::notify_systemd(observed.health.clone()));
+            port_tasks.spawn_until_shutdown(
+                "notify systemd",
+                runtime::notify_systemd(observed.health.clone()),
+            );
             observed.health_address =
                 health_port::start(&config.health, observed.clone(), &port_tasks).await?;
         }

@@ -50,6 +50,9 @@ pub(crate) fn start(
         tasks: tasks.clone(),
     });
     domains.check_secret();
-    tasks.keep("check domains", recheck::run(Arc::clone(&domains), deps.check_interval, leader));
+    tasks.spawn_until_shutdown(
+        "check domains",
+        recheck::run(Arc::clone(&domains), deps.check_interval, leader),
+    );
     domains
 }

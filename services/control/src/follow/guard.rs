@@ -70,7 +70,7 @@ pub(crate) async fn start(
         reporter,
         clock: Arc::clone(clock),
     };
-    tasks.keep("guard", guard.run(leader));
+    tasks.spawn_until_shutdown("guard", guard.run(leader));
 }
 
 struct Guard {

@@ -72,7 +72,7 @@ impl Mailer {
             system_mail,
             first_mails: FirstMails { history, day: 0, known: HashMap::new() },
         };
-        tasks.keep("mail login links", sender.run(mails));
+        tasks.spawn_until_shutdown("mail login links", sender.run(mails));
         Self { staff, waiting }
     }
 

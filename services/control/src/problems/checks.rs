@@ -68,7 +68,7 @@ impl Checks {
     ) {
         let checks = Arc::clone(self);
         let reporter = self.problems.local_reporter();
-        tasks.keep(name, async move {
+        tasks.spawn_until_shutdown(name, async move {
             loop {
                 reporter.set_if_known(check(Arc::clone(&checks)).await);
                 tokio::time::sleep(Duration::from_secs(seconds)).await;

@@ -100,19 +100,22 @@ pub(crate) async fn start(
     let problems = records.problems().clone();
     let ledgers: Directory<NoticeLedger> = records.follow().await;
     if let Some(url) = settings.heartbeat_url.clone() {
-        tasks.keep("call the heartbeat", heartbeat::run(url, problems.clone(), ledgers.clone()));
+        tasks.spawn_until_shutdown(
+            "call the heartbeat",
+            heartbeat::run(url, problems.clone(), ledgers.clone()),
+        );
     }
     let outages = Outages::default();
     let slack_url = settings.slack_url.clone();
     let following = outages.clone().follow(problems.clone(), slack_url, Arc::clone(&clock));
-    tasks.keep("tell of outages", following);
+    tasks.spawn_until_shutdown("tell of outages", following);
     let contacts = Contacts {
         configured: settings.contacts,
         directory: directory.clone(),
         suppressions,
         clock: Arc::clone(&clock),
     };
-    tasks.keep("check contacts", contacts.clone().watch(problems.local_reporter()));
+    tasks.spawn_until_shutdown("check contacts", contacts.clone().watch(problems.local_reporter()));
     let notifier = Arc::new(Notifier {
         contacts,
         slack_url: settings.slack_url,
@@ -131,7 +134,10 @@ pub(crate) async fn start(
     });
     // One task for each, so that a broken channel delays no other.
     for channel in Channel::ALL {
-        tasks.keep("send notices", Arc::clone(&notifier).run(channel, leader.clone()));
+        tasks.spawn_until_shutdown(
+            "send notices",
+            Arc::clone(&notifier).run(channel, leader.clone()),
+        );
     }
     notifier
 }

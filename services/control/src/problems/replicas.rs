@@ -36,7 +36,7 @@ pub(crate) fn start(queue: &Queue, problems: &Problems, leader: &Leader, tasks: 
     let queue = queue.clone();
     let problems = problems.clone();
     let leader = leader.clone();
-    tasks.keep("scrub replicas", async move {
+    tasks.spawn_until_shutdown("scrub replicas", async move {
         loop {
             leader.while_leader(run(&queue, &problems)).await;
         }

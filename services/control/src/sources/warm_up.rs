@@ -103,7 +103,7 @@ impl WarmUpService {
             events: records::event_recorder(queue, tasks),
             clock: Arc::clone(clock),
         };
-        tasks.keep("count results of warm-ups", counter.run(leader));
+        tasks.spawn_until_shutdown("count results of warm-ups", counter.run(leader));
         Self { warm_ups, directory, reader: queue.event_reader() }
     }
 

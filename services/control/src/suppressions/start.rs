@@ -38,8 +38,11 @@ pub(crate) async fn start(
     let writer = Arc::new(Writer::new(store, deps.known, deps.rules, clock));
     let suppressing =
         follow::suppressions::run(feed, Arc::clone(&writer), tasks.shutdown().clone());
-    tasks.keep_draining("suppress by events", suppressing);
-    tasks.keep("find addresses of suppressions", unnamed::run(Arc::clone(&writer), logged.clone()));
-    tasks.keep("prune the suppression list", prune::run(Arc::clone(&writer)));
+    tasks.spawn_draining("suppress by events", suppressing);
+    tasks.spawn_until_shutdown(
+        "find addresses of suppressions",
+        unnamed::run(Arc::clone(&writer), logged.clone()),
+    );
+    tasks.spawn_until_shutdown("prune the suppression list", prune::run(Arc::clone(&writer)));
     Ok(SuppressionsService { writer, memory: Arc::clone(memory), tasks: tasks.clone() })
 }

@@ -67,7 +67,7 @@ impl Dane {
         });
         this.observe(metrics);
         if mode != DaneMode::Off {
-            tasks.keep("probe dnssec", Arc::clone(&this).keep_probing());
+            tasks.spawn_until_shutdown("probe dnssec", Arc::clone(&this).keep_probing());
         }
         this
     }

@@ -123,7 +123,7 @@ impl MtaSts {
             clock: Arc::clone(clock),
             tasks: tasks.clone(),
         });
-        tasks.keep("refresh MTA-STS policies", Arc::clone(&this).refresh_all());
+        tasks.spawn_until_shutdown("refresh MTA-STS policies", Arc::clone(&this).refresh_all());
         this
     }
 

@@ -42,7 +42,7 @@ impl AuditTrail {
         let (waiting, events) = mpsc::channel(MAX_WAITING);
         let trail = Arc::new(Self { keys, clock, budgets: Mutex::default(), waiting });
         let passing = Arc::clone(&trail).pass_on(events, recorder, tasks.shutdown().clone());
-        tasks.keep_draining("pass on the audit trail", passing);
+        tasks.spawn_draining("pass on the audit trail", passing);
         trail
     }
 

@@ -74,15 +74,15 @@ pub(crate) async fn start(deps: Deps, records: &Records, tasks: &Tasks) {
         deps,
     });
     acme.load();
-    tasks.keep(
+    tasks.spawn_until_shutdown(
         "renew certificates",
         Arc::clone(&acme).renew_forever(|acme| Arc::clone(&acme.own_names)),
     );
     if acme.deps.tracking_host.is_some() {
         let renewal = Arc::clone(&acme).renew_forever(|acme| acme.tracking_hosts.get());
-        tasks.keep("renew the certificates of tracking hosts", renewal);
+        tasks.spawn_until_shutdown("renew the certificates of tracking hosts", renewal);
     }
-    tasks.keep("remove former certificates", acme.sweep());
+    tasks.spawn_until_shutdown("remove former certificates", acme.sweep());
 }
 
 /// The tracking hosts of the domains that were verified. One that is degraded still has links in delivered mail.

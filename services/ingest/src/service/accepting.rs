@@ -47,7 +47,7 @@ pub(super) async fn agent(
     let configured = config.api_keys.values().cloned().collect();
     let counting =
         large.count_periodically(deps.queue.clone(), bodies.clone(), directory.clone(), configured);
-    tasks.keep("count the storage of tenants", counting);
+    tasks.spawn_until_shutdown("count the storage of tenants", counting);
     let contents = if deps.log.is_some() { Some(deps.queue.open_contents().await?) } else { None };
     let keep = |stream| ContentKeeper::start(stream, directory.clone(), &deps.metrics, tasks);
     let contents = contents.map(keep);
@@ -147,7 +147,7 @@ pub(super) fn readiness(
     let problems = deps.records.problems();
     let measuring =
         measure_capacity(metrics, deps.queue.clone(), history, directory, problems.clone());
-    tasks.keep("measure capacity", measuring);
+    tasks.spawn_until_shutdown("measure capacity", measuring);
     let watch = readiness::watch(
         deps.queue.clone(),
         readiness.clone(),
@@ -159,15 +159,15 @@ pub(super) fn readiness(
         },
         tasks.shutdown().clone(),
     );
-    tasks.keep_draining("watch readiness", watch);
+    tasks.spawn_draining("watch readiness", watch);
     let search = readiness::replace_lost_tickets(deps.queue.publisher(), readiness.clone());
-    tasks.keep("replace lost tickets", search);
+    tasks.spawn_until_shutdown("replace lost tickets", search);
     readiness
 }
 
 /// The quota meter, and the task that counts ingest processes.
 fn quotas(deps: &Deps, directory: Directory<DirectoryRecord>, tasks: &Tasks) -> QuotaMeter {
     let (ingests, count_ingests) = deps.queue.ingests();
-    tasks.keep("count ingest services", count_ingests);
+    tasks.spawn_until_shutdown("count ingest services", count_ingests);
     QuotaMeter::new(directory, deps.history.clone(), ingests, Arc::clone(&deps.clock))
 }

@@ -59,8 +59,8 @@ pub(crate) async fn queue(
     let mut shared = config.shared();
     shared.insert("nats.lanes".to_owned(), lanes.to_string());
     let process = format!("{} (pid {})", host_name(), std::process::id());
-    tasks.keep("keep time", queue.sync_clock());
-    tasks.keep("compare settings", queue.peers().compare(process, shared));
+    tasks.spawn_until_shutdown("keep time", queue.sync_clock());
+    tasks.spawn_until_shutdown("compare settings", queue.peers().compare(process, shared));
     Ok(queue)
 }
 

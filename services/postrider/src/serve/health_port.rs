@@ -94,7 +94,10 @@ pub(crate) async fn start(
              health.listen"
         );
     }
-    tasks.keep("health port", serve_http(listener, CALLERS, tasks.clone(), router(observed)));
+    tasks.spawn_until_shutdown(
+        "health port",
+        serve_http(listener, CALLERS, tasks.clone(), router(observed)),
+    );
     Ok(is_bound.then_some(address))
 }
 

@@ -96,7 +96,7 @@ impl Machine {
     pub(super) fn watch(self, problems: &Problems, metrics: &Metrics, tasks: &Tasks) {
         let reporter = problems.reporter();
         let gauge = metrics.gauge(&DISK_FREE);
-        tasks.keep("watch the machine", async move {
+        tasks.spawn_until_shutdown("watch the machine", async move {
             let mut last = MachineStatus::default();
             loop {
                 let mut looking = pin!(self.check_status());

@@ -19,7 +19,7 @@ pub(crate) async fn follow(queue: &Queue, tasks: &Tasks, shutdown: &Shutdown) ->
             is_loaded.send_replace(true);
         }
     });
-    tasks.keep("suppression list", following);
+    tasks.spawn_until_shutdown("suppression list", following);
     let mut loading = loaded.subscribe();
     tokio::select! {
         // This fails only if the sender is dropped, and this function holds it.
