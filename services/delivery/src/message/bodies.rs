@@ -199,9 +199,9 @@ mod tests {
         let other = "other".parse().unwrap();
         let of_other = bodies.get(&other, "e", MIB, read()).await.unwrap();
         assert!(matches!(bodies.get(&other, "f", MIB, read()).await, Err(BodyError::NoMemory)));
-        drop(first);
+        drop((first, of_other));
         let third = bodies.get(&acme(), "c", MIB, read()).await.unwrap();
-        drop((third, _second, of_other));
+        drop((third, _second));
         // A body above the limit is loaded, too.
         assert!(bodies.get(&acme(), "d", 100 * MIB, read()).await.is_ok());
     }
