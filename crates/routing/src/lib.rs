@@ -46,7 +46,7 @@ pub use error::RouteError;
 pub use mta_sts::fuzz_sts_policy;
 pub use mta_sts::{InvalidStsPolicy, StsMode, StsPolicy, StsRecord, registered_domain};
 pub use provider::{OWN_DOMAINS, ProviderError, ProviderRule, Providers, is_own_domain};
-pub use query_limit::on_behalf_of;
+pub use query_limit::{current_flow, on_behalf_of};
 pub use records::{Answer, Records, Resolve};
 pub use route::{MxHost, Route, Site};
 pub use routing::{Routing, StartError};

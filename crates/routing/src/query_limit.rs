@@ -29,6 +29,11 @@ pub fn on_behalf_of<F: Future>(flow: Flow, lookups: F) -> impl Future<Output = F
     FLOW.scope(flow, lookups)
 }
 
+/// The flow that the caller runs [on behalf of](on_behalf_of). Other work counts as transactional mail without a tenant.
+pub fn current_flow() -> Flow {
+    FLOW.try_get().unwrap_or_else(|_| Flow::of_class(Class::Transactional))
+}
+
 /// The permits for queries.
 pub(crate) struct QueryLimit {
     /// One permit per query, which holds a socket for every server.
@@ -47,7 +52,7 @@ impl QueryLimit {
 
     /// Waits for a permit in fair order, and runs the query.
     pub(crate) async fn run<T>(&self, answer: impl Future<Output = T>) -> T {
-        let flow = FLOW.try_get().unwrap_or_else(|_| Flow::of_class(Class::Transactional));
+        let flow = current_flow();
         let _socket = self.sockets.acquire(flow.clone(), 1).await;
         let mut answer = pin!(answer);
         let recent = self.recent.acquire(flow, 1).await;

@@ -2,10 +2,9 @@
 //!
 //! Without this, a worker with a low limit would fail in many places at once, and would blame DNS or MX hosts.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use fair_queue::{FairPermit, FairSemaphore, Flow};
 use tokio::time::timeout;
 
 use super::admission::HostHealth;
@@ -14,54 +13,36 @@ use super::admission::HostHealth;
 const RESERVED_FILES: usize = 128;
 /// This many connections are allowed however low the limit is.
 const MIN_CONNECTIONS: usize = 16;
-/// One in this many connections is reserved for MX hosts that reply promptly.
-const PROMPT_SHARE: usize = 4;
 /// How long a connection waits before a warning is logged.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
-/// Limits open connections. Cheap to clone.
+/// Shares the open connections by fair queuing. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Files {
-    free: Arc<Semaphore>,
-    /// The part of `free` that MX hosts may take before they have proven prompt.
-    free_for_unproven: Arc<Semaphore>,
+    free: FairSemaphore,
     max_connections: usize,
 }
 
 /// The permit for one connection. Dropping it releases it.
 #[derive(Debug, Default)]
 pub(crate) struct FilePermit {
-    _permits: [Option<OwnedSemaphorePermit>; 2],
+    _permit: Option<FairPermit>,
 }
 
 impl Files {
     /// Connections get half of the `limit` of open files, after the reserve. DNS gets a quarter.
     pub(crate) fn within(limit: usize) -> Self {
-        let max_connections = (limit.saturating_sub(RESERVED_FILES) / 2)
-            .clamp(MIN_CONNECTIONS, Semaphore::MAX_PERMITS);
-        Self {
-            free: Arc::new(Semaphore::new(max_connections)),
-            free_for_unproven: Arc::new(Semaphore::new(
-                max_connections - max_connections / PROMPT_SHARE,
-            )),
-            max_connections,
-        }
+        let max_connections = (limit.saturating_sub(RESERVED_FILES) / 2).max(MIN_CONNECTIONS);
+        Self { free: FairSemaphore::new(max_connections as u64), max_connections }
     }
 
     /// Waits for a permit for one connection to an MX host with this `health`.
     pub(crate) async fn open(&self, health: HostHealth) -> FilePermit {
-        let opening = async {
-            let share = match health {
-                HostHealth::Prompt => None,
-                HostHealth::Unknown | HostHealth::Slow => {
-                    Arc::clone(&self.free_for_unproven).acquire_owned().await.ok()
-                }
-            };
-            [share, Arc::clone(&self.free).acquire_owned().await.ok()]
-        };
+        let flow = Flow { is_proven: health == HostHealth::Prompt, ..routing::current_flow() };
+        let opening = self.free.acquire(flow, 1);
         tokio::pin!(opening);
-        let permits = match timeout(WARN_AFTER, &mut opening).await {
-            Ok(permits) => permits,
+        let permit = match timeout(WARN_AFTER, &mut opening).await {
+            Ok(permit) => permit,
             Err(_) => {
                 tracing::warn!(
                     connections = self.max_connections,
@@ -71,7 +52,7 @@ impl Files {
                 opening.await
             }
         };
-        FilePermit { _permits: permits }
+        FilePermit { _permit: Some(permit) }
     }
 }
 
@@ -80,16 +61,23 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn connections_wait_at_the_open_file_limit() {
-        let files = Files::within(RESERVED_FILES + 2 * 20);
+    async fn dead_hosts_leave_open_files_for_prompt_hosts_and_other_tenants() {
+        let files = Files::within(RESERVED_FILES + 2 * 90);
         let mut open = Vec::new();
-        for (health, expected) in [(HostHealth::Unknown, 15), (HostHealth::Prompt, 20)] {
-            while let Ok(file) = timeout(WARN_AFTER * 2, files.open(health)).await {
+        for (tenant, health, expected) in [
+            ("acme", HostHealth::Unknown, 60),
+            ("acme", HostHealth::Prompt, 67),
+            ("shop", HostHealth::Unknown, 72),
+        ] {
+            let tenant = Some(tenant.parse().unwrap());
+            let flow = Flow { tenant, ..Flow::of_class(model::Class::Bulk) };
+            let opening = || routing::on_behalf_of(flow.clone(), files.open(health));
+            while let Ok(file) = timeout(WARN_AFTER * 2, opening()).await {
                 open.push(file);
             }
             assert_eq!(open.len(), expected);
         }
-        open.pop();
-        assert!(timeout(WARN_AFTER, files.open(HostHealth::Prompt)).await.is_ok());
+        open.clear();
+        assert!(timeout(WARN_AFTER, files.open(HostHealth::Unknown)).await.is_ok());
     }
 }
