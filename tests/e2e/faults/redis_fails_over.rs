@@ -99,7 +99,7 @@ impl Server {
             format!("bind 127.0.0.1\nport {port}\ndir {}\n{settings}\n", dir.display()),
         )?;
         let mut command = Command::new("redis-server");
-        command.arg(file).args(flags).stdout(Stdio::null()).kill_on_drop(true);
+        command.arg(file).args(flags).env("LC_ALL", "C").stdout(Stdio::null()).kill_on_drop(true);
         let server = Self { child: command.spawn().context("start redis-server")?, port };
         eventually("redis-server listens", PATIENCE, async || Ok(server.ask("PING").await.ok()))
             .await?;

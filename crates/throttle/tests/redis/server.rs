@@ -33,6 +33,7 @@ impl RedisServer {
             .arg(self.socket())
             .arg("--dir")
             .arg(self.directory.path())
+            .env("LC_ALL", "C")
             .stdout(Stdio::piped())
             .spawn()
             .expect("redis-server is not in PATH: run `make tools`");

@@ -124,6 +124,8 @@ RequiresMountsFor={dir}
 
 [Service]
 Type=exec
+# Redis 7.2 and later exit if the system's locale is not installed.
+Environment=LC_ALL=C
 ExecStart={program} {config}
 ReadWritePaths={dir}
 {common}",

@@ -131,6 +131,8 @@ async fn spawn(dir: &Path) -> anyhow::Result<Child> {
     }
     command.arg("--unixsocket").arg(socket(dir));
     command.arg("--dir").arg(dir);
+    // Redis 7.2 and later exit if the locale is not installed, as is common over SSH.
+    command.env("LC_ALL", "C");
     Child::start_exclusive("redis-server", &mut command, &dir.join(LOG)).await
 }
 
