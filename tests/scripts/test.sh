@@ -30,10 +30,14 @@ all) profile=slow filterset='all()' selection=("$@") ;;
 esac
 
 # Some tests put stand-ins for programs, such as systemctl, into their directory. With noexec, the real ones would run.
+is_noexec() {
+    [[ $(findmnt --noheadings --output OPTIONS --target "$1" 2>/dev/null | tail -n 1) == *noexec* ]]
+}
+
 is_tmpfs_usable() {
-    local type free options
-    read -r type free options < <(findmnt --noheadings --bytes --output FSTYPE,AVAIL,OPTIONS --target "$TMPFS" 2>/dev/null | tail -n 1) &&
-        [[ $type == tmpfs && $free -ge $TMPFS_BYTES && $options != *noexec* && -w $TMPFS ]]
+    local type free
+    read -r type free < <(findmnt --noheadings --bytes --output FSTYPE,AVAIL --target "$TMPFS" 2>/dev/null | tail -n 1) &&
+        [[ $type == tmpfs && $free -ge $TMPFS_BYTES && -w $TMPFS ]] && ! is_noexec "$TMPFS"
 }
 
 # A test that times out or is interrupted leaves its servers running, because each has its own process group.
@@ -74,6 +78,15 @@ if [ -z "${TMPDIR:-}" ] && is_tmpfs_usable; then
     chmod 711 "$scratch"
     export TMPDIR=$scratch
 fi
+if is_noexec "${TMPDIR:-/tmp}"; then
+    echo "${TMPDIR:-/tmp} is mounted with noexec, and the tests run programs from it. Set TMPDIR to another directory with a short path." >&2
+    exit 1
+fi
+
+# Notices and OTLP over HTTP use the proxy in HTTP_PROXY, which cannot reach the tests' servers. Downloads of tools still need it.
+no_proxy=${no_proxy:-${NO_PROXY:-}}
+export no_proxy=${no_proxy:+$no_proxy,}localhost,127.0.0.0/8
+export NO_PROXY=$no_proxy
 
 if [ -z "$has_nextest" ]; then
     echo "WARNING: without cargo-nextest, tests have no time limit, and their times are not kept. Running cargo test instead." >&2
