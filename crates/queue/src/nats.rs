@@ -4,6 +4,7 @@ pub(crate) mod browse;
 pub(crate) mod commit;
 pub(crate) mod connection;
 pub(crate) mod dial;
+pub(crate) mod failover;
 pub(crate) mod group;
 pub(crate) mod listing;
 pub(crate) mod pull_request;

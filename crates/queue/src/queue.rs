@@ -8,12 +8,14 @@ use async_nats::jetstream;
 use async_nats::{Client, Event};
 use backon::Retryable as _;
 use model::{Clock as _, SystemClock, Timestamp};
+use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::cluster::{heartbeats, ingests};
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
-use crate::nats::time;
+use crate::nats::{failover, time};
 use crate::stores::bodies::Shares;
 use crate::stores::dmarc::DmarcStore;
 use crate::stores::streams::EVENTS;
@@ -40,6 +42,8 @@ pub struct Queue {
     settings: Settings,
     shares: Arc<Shares>,
     connections: watch::Receiver<Timestamp>,
+    /// One task for each connection. They end with the last clone of the queue.
+    failovers: Arc<Mutex<JoinSet<()>>>,
 }
 
 impl Queue {
@@ -57,7 +61,7 @@ impl Queue {
         let client = dial(options, &settings).await?;
         let jetstream = jetstream_over(client.clone());
         let lanes = LaneMap::new(settings.lanes, &settings.spread_domains);
-        Ok(Self {
+        let queue = Self {
             client,
             publisher: Publisher::new(jetstream.clone(), lanes.clone()),
             jetstream,
@@ -65,7 +69,23 @@ impl Queue {
             settings,
             shares: Arc::default(),
             connections,
-        })
+            failovers: Arc::default(),
+        };
+        queue.enable_failover(queue.client.clone());
+        Ok(queue)
+    }
+
+    /// Opens another connection, which lasts as long as the queue. `name` appears in nats-server's monitoring.
+    async fn open_connection(&self, name: &str) -> Result<jetstream::Context, QueueError> {
+        let jetstream = retry_open(|| dedicated_connection(&self.settings, name)).await?;
+        self.enable_failover(jetstream.client());
+        Ok(jetstream)
+    }
+
+    fn enable_failover(&self, client: Client) {
+        if self.settings.replicas > 1 {
+            self.failovers.lock().spawn(failover::run(client, self.settings.clone()));
+        }
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -269,11 +289,10 @@ impl Queue {
     /// jobs. Also, while nats-server (2.15.1) deletes a body, it reads nothing else from that
     /// connection. This takes up to 40 ms with 100,000 stored bodies.
     pub async fn bodies(&self) -> Result<SharedBodies, QueueError> {
-        retry_open(|| async {
-            let jetstream = dedicated_connection(&self.settings, "postrider bodies").await?;
-            SharedBodies::open(jetstream, Arc::clone(&self.shares), self.retention().mail).await
-        })
-        .await
+        let jetstream = self.open_connection("postrider bodies").await?;
+        let retention = self.retention().mail;
+        retry_open(|| SharedBodies::open(jetstream.clone(), Arc::clone(&self.shares), retention))
+            .await
     }
 
     /// Opens the store that cancellations are written to.
@@ -304,8 +323,7 @@ impl Queue {
     /// Opens the buffer of message content for the message log. Uses a dedicated connection, so
     /// that it does not delay jobs.
     pub async fn open_contents(&self) -> Result<crate::Contents, QueueError> {
-        let jetstream = retry_open(|| dedicated_connection(&self.settings, "postrider content"));
-        Ok(crate::Contents::new(jetstream.await?))
+        Ok(crate::Contents::new(self.open_connection("postrider content").await?))
     }
 
     /// The webhook outboxes on the main connection, for a process that only counts or clears them.
@@ -315,8 +333,7 @@ impl Queue {
 
     /// Opens the webhook outboxes on a dedicated connection, so that they do not delay jobs.
     pub async fn open_outboxes(&self) -> Result<Outboxes, QueueError> {
-        let jetstream = retry_open(|| dedicated_connection(&self.settings, "postrider webhooks"));
-        Ok(Outboxes::new(jetstream.await?))
+        Ok(Outboxes::new(self.open_connection("postrider webhooks").await?))
     }
 
     /// The processes that send webhooks, and the task that updates them. Only these processes may run the task. The

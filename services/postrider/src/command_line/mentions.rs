@@ -13,8 +13,9 @@ const EXTENSIONS: [&str; 8] = ["html", "md", "proto", "rs", "toml", "tpl", "txt"
 const SKIPPED: [&str; 3] = ["tests", "tests.rs", "mentions.rs"];
 /// After these, "postrider" is a user, a Helm release, an image, a folder or a connection.
 #[rustfmt::skip]
-const NO_COMMAND: [&str; 14] = [
+const NO_COMMAND: [&str; 15] = [
     "install ", "template ", "upgrade ", "helm test ", "-u ", "-o ", "--owner ", "--username ", "exec ", "another ", ".com/", "helm/", "/etc/", "settings, \"",
+    "open_connection(\"",
 ];
 
 /// The arguments of each command in `text`.
