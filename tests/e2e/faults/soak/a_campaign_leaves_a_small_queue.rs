@@ -28,6 +28,9 @@ use crate::support::under_fire::read_stubbornly;
 const JOB_BYTES: u64 = 1000;
 const NATS_MEMORY: f64 = 1e9;
 const P99_SECONDS: f64 = 2.0;
+/// The distance to every provider. With 20 connections and two round trips for each message, a large provider gets its
+/// share in a quarter of an hour. With a real provider's 0.4 s for the final dot, it would need the whole hour.
+const ROUND_TRIP: &str = "60ms";
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// The prefix of the other tenant's recipients.
 const PROBE: &str = "probe";
@@ -44,6 +47,9 @@ async fn a_campaign_leaves_a_small_queue() -> anyhow::Result<()> {
             RawProvider { down: vec![forever], ..provider("dead") },
             RawProvider { mx: RawMx::Null, ..provider("nullmx") },
         ]);
+        for simulated in &mut config.mailsim.providers {
+            simulated.rtt = ROUND_TRIP.into();
+        }
     });
     let mut cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;
