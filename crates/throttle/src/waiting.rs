@@ -6,6 +6,7 @@
 
 mod slot_ticket;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// can have thousands of sites. The others lose nothing: a released slot goes to the next waiter in
 /// fair order.
 const ASKING_WAITERS: usize = 16;
+/// When the pause of a block ends, all waiters ask for the one probe at once. Each waits this long in the token queue,
+/// so that fair queuing decides among them. The jitter decides among workers.
+const PROBE_DELAY_MILLIS: Range<u64> = 50..150;
 
 impl Throttle {
     /// Waits for one token of a path or a sending domain for `waiter`, in the order of fair queuing.
@@ -115,8 +119,10 @@ impl Throttle {
     ) -> Result<SlotGuard, Wait> {
         self.inner.mark_active(limiter);
         limiter.check_open(waiter)?;
-        let class = waiter.class();
-        if limiter.limits().rate().is_none() || limiter.token_queue.may_skip_queue(class) {
+        let is_probe = limiter.is_blocked();
+        let may_skip_queue =
+            limiter.limits().rate().is_none() || limiter.token_queue.may_skip_queue(waiter.class());
+        if may_skip_queue && !is_probe {
             match self.open_at(limiter, address, waiter).await {
                 Err(wait) if wait.reason == Reason::RateLimited => {}
                 decided => {
@@ -126,6 +132,10 @@ impl Throttle {
             }
         }
         let ticket = limiter.token_queue.join(waiter);
+        if is_probe {
+            let delay = Duration::from_millis(rand::random_range(PROBE_DELAY_MILLIS));
+            sleep(delay).await;
+        }
         let mut mode = self.watch_mode();
         loop {
             ticket.turn().await;

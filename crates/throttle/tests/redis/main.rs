@@ -8,6 +8,7 @@ mod distance;
 mod full;
 mod log;
 mod outages;
+mod probes;
 mod rates;
 mod server;
 mod slot_waiters;

@@ -1,0 +1,59 @@
+//! The probes of a blocked path go round-robin through the tenants.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fair_queue::Flow;
+use model::{Class, Clock as _, Reply, SystemClock};
+use throttle::{Answer, Limits, Scope, Waiter, Witness};
+use tokio::time::sleep;
+
+use crate::server::RedisServer;
+use crate::worker::{Worker, path};
+
+/// A site with bulk mail of one tenant.
+struct SiteOf(&'static str);
+
+impl Waiter for SiteOf {
+    fn next_class(&self) -> Option<Class> {
+        Some(Class::Bulk)
+    }
+
+    fn flow(&self) -> Flow {
+        Flow { tenant: self.0.parse().ok(), ..Flow::of_class(Class::Bulk) }
+    }
+}
+
+/// Records rejections until `scope` is paused, and waits until a probe is due.
+async fn reject_and_wait(worker: &Worker, scope: &Scope, limits: &Limits) {
+    let reply = Reply::new(550, None, "your IP address is blocked");
+    let blocked = Answer::Blocked(&reply, Class::Bulk, Witness::PROVIDER);
+    while !worker.is_paused(scope, Class::Bulk) {
+        worker.record(scope.clone(), limits, blocked, SystemClock.now()).await;
+    }
+    while worker.is_paused(scope, Class::Bulk) {
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test]
+async fn the_tenant_that_asks_first_does_not_get_every_probe() {
+    let server = RedisServer::start();
+    let worker = Worker::join(&server, "one").await;
+    let there = path("big");
+    let scope = Scope::Path(there.clone());
+    let limits = Limits::until_refused();
+    let rival: Arc<dyn Waiter> = Arc::new(SiteOf("rival"));
+    let acme: Arc<dyn Waiter> = Arc::new(SiteOf("acme"));
+
+    reject_and_wait(&worker, &scope, &limits).await;
+    drop(worker.slot(&there, &limits, &rival).await.unwrap());
+
+    reject_and_wait(&worker, &scope, &limits).await;
+    let (tenant, slot) = tokio::select! {
+        biased;
+        slot = worker.slot(&there, &limits, &rival) => ("rival", slot),
+        slot = worker.slot(&there, &limits, &acme) => ("acme", slot),
+    };
+    assert_eq!((tenant, slot.is_ok()), ("acme", true));
+}
