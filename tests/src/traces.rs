@@ -172,9 +172,12 @@ pub async fn greylisted_once(cluster: &Cluster, collector: &Collector) -> anyhow
     let told = without_second_connection(&told);
     ensure!(told == GREYLISTED_ONCE, "{told}instead of\n{GREYLISTED_ONCE}");
     let submit = spans.iter().find(|span| span.name == "submit").context("no submit")?;
-    let recipients = submit.attributes.iter().find(|it| it.key == "postrider.recipients");
-    let recipients = recipients.and_then(|it| it.value.as_ref()?.value.as_ref());
-    ensure!(recipients == Some(&Value::IntValue(1)), "{submit:?}");
+    ensure!(attribute(submit, "postrider.recipients") == Some(&Value::IntValue(1)), "{submit:?}");
+    let operations = spans.iter().filter_map(|span| attribute(span, "messaging.operation.type"));
+    let count = |name: &str| {
+        operations.clone().filter(|value| **value == Value::StringValue(name.into())).count()
+    };
+    ensure!((count("send"), count("process")) == (1, 2), "{spans:?}");
     let mut attempts = spans.iter().filter(|span| span.name == "attempt");
     let first = attempts.next();
     let second = attempts.next();
@@ -197,6 +200,10 @@ fn is_whole(spans: &[Span]) -> bool {
         parts.any(|part| part.name == "smtp" && part.parent_span_id == attempt.span_id)
     };
     delivered.is_some_and(is_said) && spans.iter().any(|span| span.name == CALL)
+}
+
+fn attribute<'a>(span: &'a Span, key: &str) -> Option<&'a Value> {
+    span.attributes.iter().find(|it| it.key == key)?.value.as_ref()?.value.as_ref()
 }
 
 fn has_failed(span: &Span) -> bool {
