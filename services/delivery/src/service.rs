@@ -44,8 +44,8 @@ use crate::pull::intake::Intake;
 use crate::pull::owned_lanes::OwnedLanes;
 use crate::session::cpu::Cpu;
 use crate::session::host_health::HostHealthTable;
+use crate::session::hosted_refusals::HostedRefusals;
 use crate::session::outgoing::Hook;
-use crate::session::rate_refusals::RateRefusals;
 use crate::session::refusal_warnings::RefusalWarnings;
 use crate::session::sender::Sender;
 use crate::settle::failures::FailureRecorder;
@@ -243,7 +243,7 @@ async fn assemble(
     let sender = Arc::new(Sender {
         hosts: connector.hosts,
         host_health: HostHealthTable::default(),
-        rate_refusals: RateRefusals::default(),
+        hosted_refusals: HostedRefusals::default(),
         waits: connector.waits,
         throttle,
         limiter,

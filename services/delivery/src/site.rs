@@ -14,11 +14,12 @@ pub(crate) mod session_count;
 mod source_choice;
 mod worker_waits;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use fair_queue::{FairQueue, Flow, Rank, RoundRobin};
-use model::{Class, Provider};
+use model::{Class, Domain, Provider};
 use parking_lot::{Mutex, MutexGuard};
 use routing::Route;
 use throttle::Waiter;
@@ -37,6 +38,9 @@ use crate::sources::pools::{ActivePool, Placement};
 
 /// The fixed cost of a message, in bytes. Tenants get equal shares of a site by the sum of this and the sizes.
 const MESSAGE_COST: u64 = 64 << 10;
+
+/// The most domains that a site remembers as blocking.
+const MAX_BLOCKING_DOMAINS: usize = 1000;
 
 /// The queue and the connections for one set of MX hosts.
 pub(crate) struct Site {
@@ -61,6 +65,10 @@ struct State {
     waiting: FairQueue<Queued>,
     /// Whether it has accepted mail, or has had a job for a proven domain.
     is_proven: bool,
+    /// The domains that have sent a block reply since the last delivery.
+    blocking_domains: HashSet<Domain>,
+    /// Whether mail was paused for such a reply. Their jobs then count as unproven, so that probes try other domains first.
+    is_probing: bool,
     send_rate: SendRate,
     /// How many sessions have a [`DequeuePermit`].
     turns: usize,
@@ -75,6 +83,31 @@ struct State {
 }
 
 impl State {
+    /// Whether the site counts as proven among the sites of its provider.
+    fn has_priority(&self) -> bool {
+        self.is_proven && self.blocking_domains.is_empty()
+    }
+
+    /// A job's flow, cost and entry in the queue.
+    fn entry(&self, active: ActiveJob) -> (Flow, u64, Queued) {
+        // All jobs of a site go to the same MX hosts. Treat new domains as proven, so that a tenant's jobs
+        // keep their order.
+        let is_proven =
+            !(self.is_probing && self.blocking_domains.contains(active.job.destination()));
+        let flow = Flow { is_proven, ..active.flow() };
+        (flow, MESSAGE_COST + active.job.body_size, Queued { active, since: Instant::now() })
+    }
+
+    /// Moves each waiting job to the flow that it belongs to now.
+    fn reassign_flows(&mut self) {
+        let mut all = self.waiting.take(|_| true);
+        all.sort_by_key(|queued| queued.since);
+        for Queued { active, since } in all {
+            let (flow, cost, queued) = self.entry(active);
+            self.waiting.push(flow, cost, Queued { since, ..queued });
+        }
+    }
+
     fn next_flow(&self) -> Option<Flow> {
         self.waiting.next(|_, _| true).map(|(flow, _)| flow.clone())
     }
@@ -83,7 +116,7 @@ impl State {
     fn best_flow(&self, turns: &RoundRobin) -> Flow {
         let class = self.waiting.next_class();
         let flows = self.waiting.firsts().filter(|(flow, _)| Some(flow.class) == class);
-        let flows = flows.map(|(flow, _)| Flow { is_proven: self.is_proven, ..flow.clone() });
+        let flows = flows.map(|(flow, _)| Flow { is_proven: self.has_priority(), ..flow.clone() });
         flows.min_by_key(|flow| turns.rank(flow)).unwrap_or_else(|| Flow::of_class(Class::Bulk))
     }
 }
@@ -91,15 +124,6 @@ impl State {
 struct Queued {
     active: ActiveJob,
     since: Instant,
-}
-
-impl Queued {
-    fn new(active: ActiveJob) -> (Flow, u64, Self) {
-        // All jobs of a site go to the same MX hosts. Treat all as proven, so that a tenant's jobs
-        // keep their order.
-        let flow = Flow { is_proven: true, ..active.flow() };
-        (flow, MESSAGE_COST + active.job.body_size, Self { active, since: Instant::now() })
-    }
 }
 
 impl Site {
@@ -143,7 +167,7 @@ impl Site {
         let class = active.job.class;
         let mut state = self.lock();
         state.is_proven |= active.is_proven;
-        let (flow, cost, queued) = Queued::new(active);
+        let (flow, cost, queued) = state.entry(active);
         let next = state.next_flow();
         state.waiting.push(flow, cost, queued);
         if next.is_some() && state.next_flow() != next {
@@ -173,8 +197,8 @@ impl Site {
 
     /// Puts a job back to the front: it was taken and nothing was sent.
     pub(crate) fn put_back(&self, active: ActiveJob) {
-        let (flow, cost, mut queued) = Queued::new(active);
         let mut state = self.lock();
+        let (flow, cost, mut queued) = state.entry(active);
         // A flow's waiting time is measured by its first job, so keep the oldest time.
         queued.since =
             state.waiting.firsts().fold(queued.since, |since, (_, first)| since.min(first.since));
@@ -282,7 +306,22 @@ impl Site {
     pub(crate) fn record_delivery(&self) {
         let mut state = self.lock();
         state.is_proven = true;
+        state.blocking_domains.clear();
+        if std::mem::take(&mut state.is_probing) {
+            state.reassign_flows();
+        }
         state.sessions.record_delivery(Instant::now());
+    }
+
+    /// Records a block reply for `domain`. If its mail `is_paused`, the waiting jobs of all such domains yield to the others.
+    pub(crate) fn record_block(&self, domain: &Domain, is_paused: bool) {
+        let mut state = self.lock();
+        let is_new = state.blocking_domains.len() < MAX_BLOCKING_DOMAINS
+            && state.blocking_domains.insert(domain.clone());
+        if is_paused && (is_new || !state.is_probing) {
+            state.is_probing = true;
+            state.reassign_flows();
+        }
     }
 
     /// Whether a message was delivered recently.
@@ -346,7 +385,7 @@ impl Waiter for Site {
     fn flow(&self) -> Flow {
         let state = self.lock();
         let flow = state.next_flow().unwrap_or_else(|| Flow::of_class(Class::Bulk));
-        Flow { is_proven: state.is_proven, ..flow }
+        Flow { is_proven: state.has_priority(), ..flow }
     }
 
     fn rank(&self, turns: &RoundRobin) -> Rank {

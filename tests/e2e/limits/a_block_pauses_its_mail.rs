@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use api::v1::{LearnedLimits, ListLimitsRequest, SubmitRequest};
+use api::v1::{EventKind, LearnedLimits, ListLimitsRequest, SubmitRequest};
 use mailsim::config::Tls;
 use tests::{Cluster, PATIENCE, Setup, eventually, letter, odd_provider, submit_all};
 use tokio::time::sleep;
@@ -70,5 +70,35 @@ async fn failed_authentication_pauses_the_sending_domain_and_not_the_source() ->
     let mut scopes: Vec<_> = blocks(&cluster).await?.iter().map(LearnedLimits::scope).collect();
     scopes.sort();
     assert_eq!(scopes, ["campaign spring of acme", "mail from acme.example of acme"]);
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn one_tenants_hosted_domains_pause_only_that_tenant() -> anyhow::Result<()> {
+    const CUSTOMERS: usize = 6;
+    let customer = |number: usize| format!("customer{}.example", number % CUSTOMERS);
+    let setup = Setup::new(PROGRAM).tenant("other").administered().saying_anything();
+    let setup = setup.configured(|config| {
+        let manners = format!(
+            "rcpt first {CUSTOMERS}: wait 1ms; rcpt: say 550 5.7.1 Your IP address is on our block list"
+        );
+        let mut host = odd_provider("strict", Tls::Off, &manners);
+        host.domains.extend((0..CUSTOMERS).map(customer));
+        config.mailsim.providers = vec![host];
+    });
+    let cluster = setup.start_with(1).await?;
+    // Each domain accepts one message, and the first is the other tenant's.
+    for number in 0..CUSTOMERS {
+        let api = cluster.api(usize::from(number == 0))?;
+        let message = api.submit(letter(&format!("ann@{}", customer(number)))).await?;
+        api.has_event(&message.message_id, EventKind::Delivered).await?;
+    }
+    let letters =
+        (0..MESSAGES).map(|number| letter(&format!("reader{number}@{}", customer(number))));
+    submit_all(&cluster.api(0)?, letters, drop).await?;
+
+    let scopes: Vec<_> = blocks(&cluster).await?.iter().map(LearnedLimits::scope).collect();
+    assert!(scopes.contains(&"mail from acme.example of acme".to_owned()), "{scopes:?}");
+    assert!(scopes.iter().all(|scope| scope.ends_with("of acme")), "{scopes:?}");
     cluster.finish().await
 }

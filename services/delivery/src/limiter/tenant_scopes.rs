@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fair_queue::Flow;
 use model::{Class, Job, Provider, Timestamp};
 use parking_lot::{Mutex, RwLock};
 use throttle::{Answer, Bottleneck, Limits, Scope, Throttle, Waiter};
@@ -105,11 +106,15 @@ impl TenantScopes {
         })
     }
 
-    /// Waits for a token of `limited`. Returns `false` if that takes too long.
-    pub(crate) async fn token(&self, limited: &TenantScope, class: Class) -> bool {
+    /// Waits for a token of `limited` for `job`. Returns `false` if that takes too long.
+    pub(crate) async fn token(&self, limited: &TenantScope, job: &Job) -> bool {
         let _asking = Arc::clone(&limited.state.lock().asking);
         let limits = Limits::until_refused();
-        let waiter: Arc<dyn Waiter> = Arc::new(OneJob(class));
+        // Domains that have refused mail lately yield to the others, so that probes try those first.
+        let domain = ScopeKind::RecipientDomain.of(limited.scope.provider(), job);
+        let is_proven = domain.is_none_or(|domain| !self.watched.read().contains_key(&domain));
+        let waiter: Arc<dyn Waiter> =
+            Arc::new(OneJob(Flow { is_proven, ..Flow::of_class(job.class) }));
         let token = self.throttle.token(limited.scope.clone(), &limits, &waiter);
         tokio::time::timeout(TOKEN_TIMEOUT, token).await.is_ok()
     }
@@ -152,10 +157,14 @@ impl TenantScope {
     }
 }
 
-struct OneJob(Class);
+struct OneJob(Flow);
 
 impl Waiter for OneJob {
     fn next_class(&self) -> Option<Class> {
-        Some(self.0)
+        Some(self.0.class)
+    }
+
+    fn flow(&self) -> Flow {
+        self.0.clone()
     }
 }

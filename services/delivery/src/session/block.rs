@@ -1,7 +1,7 @@
 //! Attributes a block reply to each scope that could have caused it (docs/deliverability/blocks.md, ADR 92).
 //!
-//! Invariant: a rejection that an outsider could have provoked counts only against that tenant's
-//! mail to that domain.
+//! Invariant: a rejection that an outsider could have provoked counts only against that tenant's mail, as long as other
+//! tenants' mail is accepted.
 
 use classify::{Refusal, SmtpStage, Subject};
 use model::{Class, Provider, Reply, Timestamp};
@@ -57,11 +57,12 @@ impl Block<'_> {
             return None;
         }
         let witness = self.witness(active);
-        if subject == Subject::Source && self.record_for_source(job.class, witness).await {
+        let is_sources = subject == Subject::Source && !self.may_be_about_tenant(active);
+        if is_sources && self.record_for_source(job.class, witness).await {
             return Some(Reaction::Paused);
         }
         // A rejection after the final dot may be caused by the content, whatever the reply says.
-        let may_be_tenants = subject != Subject::Source || self.stage == SmtpStage::EndOfData;
+        let may_be_tenants = !is_sources || self.stage == SmtpStage::EndOfData;
         let mailbox = Some(Witness::mailbox(&job.recipient));
         let witnesses = [
             (ScopeKind::RecipientDomain, mailbox.filter(|_| !self.is_own_domain(active))),
@@ -94,6 +95,18 @@ impl Block<'_> {
         };
         self.permit.slot.record(Answer::Blocked(self.reply, class, witness), self.began).await;
         self.sender.throttle.is_blocked(&self.permit.target.path)
+    }
+
+    /// Whether the tenant's recipients may have written a rejection that blames the source. Not during the source's pause:
+    /// each of its probes must count.
+    fn may_be_about_tenant(&self, active: &ActiveJob) -> bool {
+        let path = &self.permit.target.path;
+        let refusal = Refusal::from_reply(self.stage, self.reply, self.provider());
+        self.stage.knows_the_recipient()
+            && !self.is_own_domain(active)
+            && !refusal.is_providers_own_block()
+            && self.sender.hosted_refusals.is_about_tenant(path, &active.job.tenant)
+            && !self.sender.throttle.is_blocked(path)
     }
 
     /// The party that the rejection of `active` is attributed to. `None` if anybody could have

@@ -47,10 +47,9 @@ pub(super) async fn record_outcome(
     };
     let refusal = match outcome {
         Outcome::Delivered(_) => {
-            // The first message of each connection is a sufficient sample.
-            if carried == 0 {
-                sender.rate_refusals.record_delivery(&permit.target.path, active.job.destination());
-            }
+            let job = &active.job;
+            let path = &permit.target.path;
+            sender.hosted_refusals.record_delivery(path, &job.tenant, job.destination());
             transaction.record(Answer::Accepted(transaction.attempt())).await;
             return None;
         }
@@ -72,7 +71,9 @@ pub(super) async fn record_outcome(
     let reaction = match meaning {
         RefusalEffect::Block(subject) if !transaction.is_relayed => {
             let block = Block { sender, site, permit, mx_host: &hop.mx_host, stage, reply, began };
-            block.record_for_message(active, subject).await
+            let reaction = block.record_for_message(active, subject).await;
+            let domain = active.job.destination();
+            reaction.inspect(|it| site.record_block(domain, *it == Reaction::Paused))
         }
         RefusalEffect::Block(_) | RefusalEffect::Limit(_) | RefusalEffect::Other => None,
     };
@@ -172,13 +173,23 @@ impl Transaction<'_> {
         let is_own_domain = routing::is_own_domain(domain.as_str(), self.mx_host);
         if !reply.is_permanent() {
             let path = &self.permit.target.path;
-            return !(is_own_domain || self.sender.rate_refusals.record_refusal(path, domain));
+            return !(is_own_domain
+                || self.sender.hosted_refusals.is_about_other_domains(path, domain));
         }
         // Customers can write permanent refusals of their own, and a limit without a subject may be the sender's.
         let refusal = Refusal::from_reply(stage, reply, self.provider);
         let is_explicit = limited == LimitKind::SendingDomain
             || self.sender.judge.classifier.subject(&refusal) == Some(Subject::Source);
         !(is_explicit && is_own_domain)
+    }
+
+    /// Whether a throttling reply may have been written by the tenant's own recipients.
+    fn may_be_tenants_limit(&self, stage: SmtpStage) -> bool {
+        let job = &self.active.job;
+        stage.knows_the_recipient()
+            && !self.is_relayed
+            && !routing::is_own_domain(job.destination().as_str(), self.mx_host)
+            && self.sender.hosted_refusals.is_about_tenant(&self.permit.target.path, &job.tenant)
     }
 
     /// Records a throttling reply. Returns whether it limits a scope.
@@ -188,7 +199,7 @@ impl Transaction<'_> {
         if self.may_be_customers_limit(limited, stage, reply) {
             return self.record_refusal(ScopeKind::RecipientDomain, too_fast).await;
         }
-        if limited == LimitKind::SendingDomain {
+        if limited == LimitKind::SendingDomain || self.may_be_tenants_limit(stage) {
             return self.record_refusal(ScopeKind::SendingDomain, too_fast).await;
         }
         self.sender.host_health.record_limit(target);

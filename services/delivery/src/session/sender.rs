@@ -10,8 +10,8 @@ use tokens::Keys;
 use tokio::sync::oneshot;
 
 use super::host_health::HostHealthTable;
+use super::hosted_refusals::HostedRefusals;
 use super::outgoing::Hook;
-use super::rate_refusals::RateRefusals;
 use super::refusal_warnings::RefusalWarnings;
 use crate::connect::hosts::Hosts;
 use crate::connect::waits::Waits;
@@ -32,7 +32,7 @@ use crate::settle::{CompletionSignal, Settler};
 pub(crate) struct Sender {
     pub(crate) hosts: Hosts,
     pub(crate) host_health: HostHealthTable,
-    pub(crate) rate_refusals: RateRefusals,
+    pub(crate) hosted_refusals: HostedRefusals,
     pub(crate) waits: Arc<Waits>,
     pub(crate) throttle: Throttle,
     pub(crate) limiter: Arc<Limiter>,

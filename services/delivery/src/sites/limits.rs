@@ -96,7 +96,7 @@ impl Sites {
         let job = &*active.job;
         let screen = &self.sender.screen;
         while screen.screen(job).is_none() && active.window_permit.wait_for(&job.tenant, cause) {
-            let has_token = self.limiter().tenant_scopes.token(limited, job.class).await;
+            let has_token = self.limiter().tenant_scopes.token(limited, job).await;
             let suspension =
                 screen.rules.current().suspension_of(job, Some(placement.route.provider()));
             if has_token || suspension.is_some() {
