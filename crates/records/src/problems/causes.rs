@@ -46,7 +46,7 @@ impl CauseExpiries {
     }
 }
 
-/// A symptom that is listed already stays until its cause is listed too. Otherwise the list would have neither.
+/// A symptom that was listed before its cause began stays until that is listed too. Otherwise the list would have neither.
 fn may_replace(cause: &Problem, symptom: &Problem, now: Timestamp) -> bool {
     is_old_enough_to_list(cause, now) || !is_old_enough_to_list(symptom, cause.since.min(now))
 }

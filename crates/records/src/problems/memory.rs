@@ -10,7 +10,7 @@ use model::Timestamp;
 
 use super::kinds::{self, Kind};
 
-/// A block ends if nothing is refused for this long, because the source is no longer used.
+/// How long a failed delivery counts as evidence. So a block ends after this time if its source is no longer used.
 pub const BLOCK_SHOWN: Duration = Duration::from_secs(3 * 3600);
 /// Refused submissions stay in the list for this long after the last one.
 pub const REFUSAL_SHOWN: Duration = Duration::from_secs(600);

@@ -13,12 +13,12 @@ pub const OTHER_PROVIDERS: &str = "other providers";
 
 /// How many results are kept.
 const MAX_RESULTS: usize = 32;
-/// So many successes in a row make the earlier failures history.
+/// This many consecutive successes clear all earlier failures.
 const RECOVERY: usize = 5;
 /// The failures must weigh this much together.
 const MIN_WEIGHT: u32 = 10;
 
-/// How much one failure says.
+/// How strongly one failure indicates a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Weight {
     /// It also happens when all is well. Ten are needed.

@@ -1,7 +1,7 @@
 //! Finds the services that keep crashing (ADR 94).
 //!
-//! A process stores its id when it starts, and removes it when it shuts down cleanly. The next process of that service on
-//! that host counts the ids of the dead. So a rolling restart counts for nothing.
+//! A process stores its pid when it starts, and removes it when it shuts down cleanly. If the next process of that service
+//! on that host finds the pid of a dead process, it counts a restart. So a rolling restart is not counted.
 
 use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -33,7 +33,7 @@ pub struct ProcessRun {
 }
 
 impl ProcessRun {
-    /// Stores the start of `service` on `host`, in the background. `is_alive` says whether a process has an id.
+    /// Stores the start of `service` on `host`, in the background. `is_alive` says whether a pid is in use.
     pub fn begin(
         service: &'static str,
         host: String,

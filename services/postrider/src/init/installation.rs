@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::local::{SupervisedNats, nats, postgres, redis};
 
 /// The kinds of problems that mean that a program of the installation does not run, or keeps crashing.
-const OUTAGES: [(&Kind, Program); 10] = [
+const PROGRAM_FAILURES: [(&Kind, Program); 10] = [
     (&kinds::NATS_DOWN, Program::Nats),
     (&kinds::QUEUE_UNAVAILABLE, Program::Nats),
     (&kinds::REDIS_DOWN, Program::Redis),
@@ -113,7 +113,7 @@ impl Program {
 
 /// The remedies that fit the installation of `config` better than those of their kinds.
 pub(crate) fn remedies(config: &Config) -> Vec<(&'static Kind, String)> {
-    OUTAGES
+    PROGRAM_FAILURES
         .into_iter()
         .filter_map(|(kind, program)| Some((kind, program.remedy(config)?)))
         .collect()

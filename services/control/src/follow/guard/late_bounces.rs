@@ -1,7 +1,9 @@
 //! Detects mail that a server accepts and then bounces, as a relay does if a provider rejects it (ADR 94). Has no I/O.
 //!
-//! A worker sees only the delivery, so its results show no problem. Bounces count towards the minute in which their mail
-//! was delivered, so the last ones of a good campaign are never a majority.
+//! A worker sees only the delivery, so it cannot detect this. The guard reads both events. It suspends nothing for it.
+//!
+//! A bounce counts towards the minute in which its message was delivered. Otherwise the bounces that arrive after the end
+//! of a good campaign would be a majority.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,7 +14,7 @@ use records::problems::memory::BLOCK_SHOWN;
 use records::problems::words::sentence;
 use routing::OWN_DOMAINS;
 
-/// The subject of the problem that all recipient domains but the largest share.
+/// The subject of the problem for all recipient domains that are not in [`OWN_DOMAINS`].
 const OTHER_DOMAINS: &str = "other domains";
 /// How many of the latest minutes with deliveries are kept.
 const MAX_MINUTES: usize = 10;
@@ -80,6 +82,7 @@ impl LateBounces {
 }
 
 impl Results {
+    /// The problem for the shortest run of latest minutes in which most mail has bounced, if there is one.
     fn problem(&self, tenant: &str, domain: &str) -> Option<Problem> {
         let mut totals = self.minutes.values().rev().scan((0_u64, 0_u64), |total, minute| {
             *total = (total.0 + minute.bounced, total.1 + minute.delivered);
