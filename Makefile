@@ -57,7 +57,7 @@ check: lint/rust lint/docs test/all ## Check the format, the lints and the API d
 # FILTER="a_killed_ a_full_" selects tests, from both tiers.
 test: $(call chosen,test,fast) ## Run the tests, with small numbers of messages; by default the fast tier
 
-test/fast: tools ## Run all unit tests, and the cluster tests that take seconds
+test/fast: tools ## Run all unit tests, and the cluster tests that are not in tests/slow.txt
 	@tests/scripts/test.sh fast $(FILTER)
 
 test/slow: tools ## Run the cluster tests in tests/slow.txt, and the doctests
@@ -256,7 +256,7 @@ interop/tracking: tools build ## Follow the tracked links of 210 odd mails in Ch
 	@deploy/tools.sh dkimpy
 	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/scripts/tracking.py
 
-interop/oidc: tools build ## Log in through npm's oidc-provider and by a mailed link, also with forged answers (needs Node)
+interop/oidc: tools build ## Log in through npm's oidc-provider and by a mailed link, also with forged responses (needs Node)
 	@deploy/tools.sh browser
 	@deploy/tools.sh oidc
 	@tests/scripts/oidc.sh
@@ -284,7 +284,7 @@ browser-test: tools build ## Use the console in Chromium, also with hostile mail
 	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/console.py
 	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/people.py
 
-sdk: tools build ## Install the SDKs, and send through a proxy that drops answers (needs Node, Go)
+sdk: tools build ## Install the SDKs, and send through a proxy that drops responses (needs Node, Go)
 	sdk/generate.py --check
 	@deploy/tools.sh webhooks
 	@tests/scripts/with-trial.sh .tools/webhooks/bin/python sdk/test/run.py
