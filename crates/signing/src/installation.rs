@@ -3,8 +3,8 @@
 use model::SendingDomain;
 
 /// The oldest of the `domains` that belongs to the tenant `operator` and has its DKIM key in DNS.
-/// So a new domain takes over only when the old one is removed, and can be registered with the
-/// providers before that.
+/// So a new domain takes over only when the old one is removed or loses its key, and can be
+/// registered with the providers before that.
 pub fn installation_domain<'a>(
     domains: impl Iterator<Item = &'a SendingDomain>,
 ) -> Option<&'a SendingDomain> {

@@ -110,7 +110,7 @@ impl Throttle {
     }
 
     /// Asks for a slot. If only the token is missing, waits in the token queue while `waiter` has
-    /// mail.
+    /// mail. During a block, always joins that queue first.
     async fn open_in_turn(
         &self,
         limiter: &Arc<PathLimiter>,

@@ -1,7 +1,7 @@
 //! Attributes a block reply to each scope that could have caused it (docs/deliverability/blocks.md, ADR 92).
 //!
 //! Invariant: a rejection that an outsider could have provoked counts only against that tenant's mail, as long as other
-//! tenants' mail is accepted.
+//! tenants' mail is accepted and none of it is refused.
 
 use classify::{Refusal, SmtpStage, Subject};
 use model::{Class, Provider, Reply, Timestamp};
