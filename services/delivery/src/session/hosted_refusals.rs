@@ -46,13 +46,11 @@ impl Default for HostedRefusals {
 impl HostedRefusals {
     pub(super) fn record_delivery(&self, path: &Path, tenant: &Tenant, domain: &Domain) {
         add(&self.accepting, path, domain);
-        if !tenant.is_operator() {
-            add_tenant(&self.accepted_tenants, path, tenant);
-        }
+        add_tenant(&self.accepted_tenants, path, tenant);
     }
 
     /// Records a block or rate-limit reply to mail of `tenant`. Returns whether it may be about that tenant alone: the
-    /// path accepts another tenant's mail, and has refused none.
+    /// path accepts another tenant's mail, and has refused no other's.
     pub(super) fn is_about_tenant(&self, path: &Path, tenant: &Tenant) -> bool {
         add_tenant(&self.refused_tenants, path, tenant);
         let has_other = |tenants: &Cache<Path, LatestTenants>| {
@@ -82,7 +80,11 @@ fn add(cache: &Cache<Path, Vec<String>>, path: &Path, domain: &Domain) -> Vec<St
     domains
 }
 
+/// Ignores notices, because a tenant chooses the addresses of its contacts.
 fn add_tenant(cache: &Cache<Path, LatestTenants>, path: &Path, tenant: &Tenant) {
+    if tenant.is_operator() {
+        return;
+    }
     let other = cache.get(path).unwrap_or_default().into_iter().find(|(other, _)| other != tenant);
     let latest = [(tenant.clone(), Instant::now())].into_iter().chain(other);
     cache.insert(path.clone(), latest.collect());
@@ -117,6 +119,8 @@ mod tests {
         accept(&acme);
         (0..10).for_each(|_| accept(&rival));
         assert!(refusals.is_about_tenant(&path(), &rival));
+        refusals.is_about_tenant(&path(), &Tenant::operator());
+        assert!(refusals.is_about_tenant(&path(), &rival), "a notice is not another tenant's mail");
         assert!(!refusals.is_about_tenant(&path(), &acme), "both are refused");
         for _ in 0..2 {
             tokio::time::advance(TENANT_TTL / 2).await;
