@@ -10,6 +10,7 @@ use model::Problem;
 use records::problems::kinds::NOTICE_URL_FAILS;
 use records::problems::words::sentence;
 use reqwest::header::CONTENT_TYPE;
+use reqwest::redirect::Policy;
 use reqwest::{Client, Method, RequestBuilder, StatusCode};
 use url::Url;
 
@@ -47,8 +48,11 @@ impl SecretUrl {
     fn request(&self, method: Method) -> anyhow::Result<RequestBuilder> {
         let tls =
             rustls::ClientConfig::builder().with_root_certificates(runtime::root_certificates());
+        // A redirect turns a POST into a GET without the notice. Slack redirects an invalid URL to a page that returns 200.
+        let redirects = if method == Method::GET { Policy::default() } else { Policy::none() };
         let client = Client::builder()
             .tls_backend_preconfigured(tls.with_no_client_auth())
+            .redirect(redirects)
             .timeout(TIMEOUT)
             .user_agent(concat!("Postrider/", env!("CARGO_PKG_VERSION")))
             .build()?;
@@ -95,4 +99,29 @@ pub(super) async fn post_text(url: &SecretUrl, text: &str) -> anyhow::Result<Sta
     let body = serde_json::json!({ "text": text }).to_string();
     let request = url.request(Method::POST)?.header(CONTENT_TYPE, "application/json").body(body);
     Ok(request.send().await.map_err(reqwest::Error::without_url)?.status())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_post_follows_no_redirect() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let url: SecretUrl = format!("http://{address}/hook").parse().unwrap();
+        let server = async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            drop(listener);
+            // The request ends with its JSON body.
+            while stream.read_u8().await.unwrap() != b'}' {}
+            let response = "HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n";
+            stream.write_all(response.as_bytes()).await.unwrap();
+        };
+        let (status, ()) = tokio::join!(post_text(&url, "Test"), server);
+        assert_eq!(status.unwrap(), StatusCode::FOUND);
+    }
 }
