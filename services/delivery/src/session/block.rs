@@ -105,7 +105,7 @@ impl Block<'_> {
         self.stage.knows_the_recipient()
             && !self.is_own_domain(active)
             && !refusal.is_providers_own_block()
-            && self.sender.hosted_refusals.is_about_tenant(path, &active.job.tenant)
+            && self.sender.hosted_refusals.record_tenant_refusal(path, &active.job.tenant)
             && !self.sender.throttle.is_blocked(path)
     }
 

@@ -51,7 +51,7 @@ impl HostedRefusals {
 
     /// Records a block or rate-limit reply to mail of `tenant`. Returns whether it may be about that tenant alone: the
     /// path accepts another tenant's mail, and has refused no other's.
-    pub(super) fn is_about_tenant(&self, path: &Path, tenant: &Tenant) -> bool {
+    pub(super) fn record_tenant_refusal(&self, path: &Path, tenant: &Tenant) -> bool {
         add_tenant(&self.refused_tenants, path, tenant);
         let has_other = |tenants: &Cache<Path, LatestTenants>| {
             let latest = tenants.get(path).unwrap_or_default();
@@ -62,7 +62,7 @@ impl HostedRefusals {
 
     /// Records a rate-limit reply for a hosted `domain`. Returns whether the limit applies to other
     /// domains on `path`, too.
-    pub(super) fn is_about_other_domains(&self, path: &Path, domain: &Domain) -> bool {
+    pub(super) fn record_domain_refusal(&self, path: &Path, domain: &Domain) -> bool {
         let refusing = add(&self.refusing, path, domain);
         let accepting = self.accepting.get(path).unwrap_or_default();
         refusing.len() >= MIN_DOMAINS || accepting.iter().all(|one| refusing.contains(one))
@@ -106,7 +106,7 @@ mod tests {
         for domain in accepting {
             refusals.record_delivery(&path(), &"acme".parse().unwrap(), &domain.parse().unwrap());
         }
-        refusing.map(|domain| refusals.is_about_other_domains(&path(), &domain.parse().unwrap()))
+        refusing.map(|domain| refusals.record_domain_refusal(&path(), &domain.parse().unwrap()))
     }
 
     #[tokio::test(start_paused = true)]
@@ -115,19 +115,22 @@ mod tests {
         let [rival, acme]: [Tenant; 2] = ["rival", "acme"].map(|name| name.parse().unwrap());
         let accept = |tenant| refusals.record_delivery(&path(), tenant, &"a.com".parse().unwrap());
         accept(&rival);
-        assert!(!refusals.is_about_tenant(&path(), &rival), "it is the only tenant");
+        assert!(!refusals.record_tenant_refusal(&path(), &rival), "it is the only tenant");
         accept(&acme);
         (0..10).for_each(|_| accept(&rival));
-        assert!(refusals.is_about_tenant(&path(), &rival));
-        refusals.is_about_tenant(&path(), &Tenant::operator());
-        assert!(refusals.is_about_tenant(&path(), &rival), "a notice is not another tenant's mail");
-        assert!(!refusals.is_about_tenant(&path(), &acme), "both are refused");
+        assert!(refusals.record_tenant_refusal(&path(), &rival));
+        refusals.record_tenant_refusal(&path(), &Tenant::operator());
+        assert!(
+            refusals.record_tenant_refusal(&path(), &rival),
+            "a notice is not another tenant's mail"
+        );
+        assert!(!refusals.record_tenant_refusal(&path(), &acme), "both are refused");
         for _ in 0..2 {
             tokio::time::advance(TENANT_TTL / 2).await;
             accept(&acme);
-            refusals.is_about_tenant(&path(), &rival);
+            refusals.record_tenant_refusal(&path(), &rival);
         }
-        assert!(refusals.is_about_tenant(&path(), &rival), "the other refusal is old");
+        assert!(refusals.record_tenant_refusal(&path(), &rival), "the other refusal is old");
     }
 
     #[test]

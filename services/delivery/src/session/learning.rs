@@ -174,7 +174,7 @@ impl Transaction<'_> {
         if !reply.is_permanent() {
             let path = &self.permit.target.path;
             return !(is_own_domain
-                || self.sender.hosted_refusals.is_about_other_domains(path, domain));
+                || self.sender.hosted_refusals.record_domain_refusal(path, domain));
         }
         // Customers can write permanent refusals of their own, and a limit without a subject may be the sender's.
         let refusal = Refusal::from_reply(stage, reply, self.provider);
@@ -189,7 +189,10 @@ impl Transaction<'_> {
         stage.knows_the_recipient()
             && !self.is_relayed
             && !routing::is_own_domain(job.destination().as_str(), self.mx_host)
-            && self.sender.hosted_refusals.is_about_tenant(&self.permit.target.path, &job.tenant)
+            && self
+                .sender
+                .hosted_refusals
+                .record_tenant_refusal(&self.permit.target.path, &job.tenant)
     }
 
     /// Records a throttling reply. Returns whether it limits a scope.
