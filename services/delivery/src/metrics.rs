@@ -32,6 +32,7 @@ pub const METRICS: &[&Metric] = &[
     &limits::LEARNED_CONNECTIONS,
     &limits::CUT_TIME,
     &limits::BLOCKED,
+    &limits::TENANT_BLOCKS,
     &limits::CAP_USE,
     &tls::POLICY_RESULTS,
     &tls::STS_FETCHES,

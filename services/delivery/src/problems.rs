@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Problem, Provider};
+use model::{Path, Problem, Provider};
 use records::Problems;
 use records::problems::outcomes::OTHER_PROVIDERS;
 use records::problems::words::sentence;
@@ -29,9 +29,12 @@ pub(crate) async fn report(intake: Arc<Intake>, dns: Records, problems: Problems
         let reporter = problems.reporter();
         loop {
             let detected = intake.settler.detector.problems(intake.clock.now());
-            let pauses =
-                pauses(intake.sites.limiter(), &intake.settler.detector.blocking_providers());
-            reporter.set(outages(&intake.sources.pools()).chain(detected).chain(pauses));
+            let limiter = intake.sites.limiter();
+            let pauses = pauses(limiter, &intake.settler.detector.blocking_providers());
+            let paused_paths = paused_paths(limiter);
+            let refusals = detected.into_iter().chain(pauses);
+            let refusals = refusals.map(|problem| with_all_providers(problem, &paused_paths));
+            reporter.set(outages(&intake.sources.pools()).chain(refusals));
             sleep(INTERVAL).await;
         }
     };
@@ -83,6 +86,26 @@ fn pauses(limiter: &Limiter, blocking: &HashSet<Provider>) -> Vec<Problem> {
     problems.collect()
 }
 
+/// The blocked paths to well-known providers.
+fn paused_paths(limiter: &Limiter) -> Vec<Path> {
+    let paths = limiter.blocks().into_iter().filter_map(|(scope, _)| match scope {
+        Scope::Path(path) => Some(path),
+        Scope::Tenant { .. } => None,
+    });
+    paths.filter(|path| limiter.knows(&path.provider)).collect()
+}
+
+/// A blocked source has one problem, which quotes one provider. If several block it, this names them all.
+fn with_all_providers(mut problem: Problem, paused: &[Path]) -> Problem {
+    let of_source = paused.iter().filter(|path| path.source.as_str() == problem.subject);
+    let mut providers: Vec<_> = of_source.map(|path| path.provider.as_str()).collect();
+    if problem.kind == kinds::SOURCE_BLOCKED.name && providers.len() > 1 {
+        providers.sort_unstable();
+        problem.summary = format!("{} It is paused at {}.", problem.summary, providers.join(", "));
+    }
+    problem
+}
+
 /// Checks the resolvers after a failed lookup. The recipient's domain may be at fault, so this
 /// queries well-known names.
 async fn resolvers(intake: &Intake, dns: &Records, reporter: Reporter) {
@@ -112,5 +135,25 @@ async fn redis(intake: &Intake, reporter: Reporter) {
         let error = intake.history.memory().await.err();
         reporter.set(error.map(|_| kinds::REDIS_DOWN.about("", "Redis does not respond.")));
         sleep(2 * INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_problem_of_a_source_names_all_providers_that_block_it() {
+        let path = |provider: &str, source: &str| Path {
+            provider: Provider::new(provider),
+            source: source.parse().unwrap(),
+        };
+        let paused = [path("yahoo", "eu-1"), path("google", "eu-1"), path("gmx", "eu-2")];
+        let summary = |path: &Path| {
+            with_all_providers(source_blocked(&path.provider, &path.source, "550 no"), &paused)
+                .summary
+        };
+        assert!(summary(&paused[0]).ends_with("550 no. It is paused at google, yahoo."));
+        assert!(summary(&paused[2]).ends_with("550 no."));
     }
 }

@@ -45,11 +45,19 @@ async fn blocks(cluster: &Cluster) -> anyhow::Result<Vec<LearnedLimits>> {
     list().await
 }
 
+async fn has_gauge(cluster: &Cluster, name: &str, expected: f64) -> anyhow::Result<()> {
+    eventually(name, PATIENCE, async || {
+        Ok((cluster.metric("worker-1", name, &[]).await? == Some(expected)).then_some(()))
+    })
+    .await
+}
+
 #[tokio::test]
 async fn a_blocked_source_is_paused_until_the_operator_resets_it() -> anyhow::Result<()> {
     let cluster = send_to("rcpt: say 550 5.7.1 Your IP address is on our block list").await?;
     let blocks = blocks(&cluster).await?;
     assert_eq!(blocks.iter().map(LearnedLimits::scope).collect::<Vec<_>>(), ["source default"]);
+    has_gauge(&cluster, "postrider_throttle_blocked", 1.0).await?;
     let listed = cluster.administer("limit list").await?;
     assert!(listed.contains("blocked") && listed.contains("our block list"), "{listed}");
 
@@ -70,6 +78,7 @@ async fn failed_authentication_pauses_the_sending_domain_and_not_the_source() ->
     let mut scopes: Vec<_> = blocks(&cluster).await?.iter().map(LearnedLimits::scope).collect();
     scopes.sort();
     assert_eq!(scopes, ["campaign spring of acme", "mail from acme.example of acme"]);
+    has_gauge(&cluster, "postrider_throttle_tenant_blocks", 2.0).await?;
     cluster.finish().await
 }
 

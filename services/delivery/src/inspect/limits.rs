@@ -1,14 +1,17 @@
 //! Shows limits to operators: in words for `top` and `why`, and as metrics.
 
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use api::v1::{LearnedLimits, Limit};
-use model::{Clock as _, SystemClock, describe_rate};
+use model::{Clock as _, Source, SystemClock, describe_rate};
 use telemetry::{Metric, Metrics};
-use throttle::{Bottleneck, Window};
+use throttle::{Bottleneck, Scope, Window};
 
 use crate::limiter::Limiter;
-use crate::metrics::limits::{BLOCKED, CAP_USE, CUT_TIME, LEARNED_CONNECTIONS, LEARNED_RATE};
+use crate::metrics::limits::{
+    BLOCKED, CAP_USE, CUT_TIME, LEARNED_CONNECTIONS, LEARNED_RATE, TENANT_BLOCKS,
+};
 
 /// The kind of a limit, and its value in words.
 pub(super) fn describe(bottleneck: Bottleneck) -> (Limit, String) {
@@ -37,8 +40,7 @@ pub(super) fn describe(bottleneck: Bottleneck) -> (Limit, String) {
 /// Registers the gauges of learned limits. They hold only weak references.
 pub(crate) fn observe(metrics: &Metrics, limiter: &Arc<Limiter>) {
     type Read = fn(&LearnedLimits) -> f64;
-    let gauges: [(&'static Metric, Read); 5] = [
-        (&BLOCKED, |row| f64::from(row.is_blocked)),
+    let gauges: [(&'static Metric, Read); 4] = [
         (&LEARNED_RATE, |row| row.messages_per_second),
         (&LEARNED_CONNECTIONS, |row| f64::from(row.connections)),
         (&CUT_TIME, |row| row.cut_at.map_or(0.0, |at| at.seconds as f64)),
@@ -52,6 +54,40 @@ pub(crate) fn observe(metrics: &Metrics, limiter: &Arc<Limiter>) {
             }
         });
     }
+    let weak = Arc::downgrade(limiter);
+    metrics.observe(&BLOCKED, move |gauge| {
+        for ((provider, source), count) in count_blocks(&weak) {
+            if let Some(source) = source {
+                gauge.set(count, &[&provider, source.as_str()]);
+            }
+        }
+    });
+    let weak = Arc::downgrade(limiter);
+    metrics.observe(&TENANT_BLOCKS, move |gauge| {
+        for ((provider, source), count) in count_blocks(&weak) {
+            if source.is_none() {
+                gauge.set(count, &[&provider]);
+            }
+        }
+    });
+}
+
+/// The number of blocks by provider label and source. Tenants' scopes have no source.
+fn count_blocks(limiter: &Weak<Limiter>) -> HashMap<(String, Option<Source>), f64> {
+    let mut counts = HashMap::new();
+    let Some(limiter) = limiter.upgrade() else {
+        return counts;
+    };
+    for (scope, _) in limiter.blocks() {
+        let provider = scope.provider();
+        let label = if limiter.knows(provider) { provider.as_str() } else { telemetry::OTHER };
+        let source = match &scope {
+            Scope::Path(path) => Some(path.source.clone()),
+            Scope::Tenant { .. } => None,
+        };
+        *counts.entry((label.to_owned(), source)).or_default() += 1.0;
+    }
+    counts
 }
 
 /// The paths of known providers. The others are named after hosts, so their number is unbounded.

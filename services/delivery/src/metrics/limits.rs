@@ -36,8 +36,19 @@ pub const BLOCKED: Metric = Metric {
     kind: Kind::Gauge,
     unit: Unit::Things("block"),
     labels: &["provider", "source"],
-    about: "1 while the mail of a source is paused because the provider blocks it. All workers report the same value.",
+    about: "1 while the mail of a source is paused because the provider blocks it. Small providers are added up as \
+         `other`. All workers report the same value.",
     question: "Which provider blocks which source?",
+};
+/// How many of the tenants' scopes a provider blocks.
+pub const TENANT_BLOCKS: Metric = Metric {
+    name: "postrider.throttle.tenant_blocks",
+    kind: Kind::Gauge,
+    unit: Unit::Things("block"),
+    labels: &["provider"],
+    about: "The tenants' sending domains, campaigns and recipient domains that are paused because the provider blocks \
+         them. All workers report the same value.",
+    question: "Which provider blocks a part of a tenant's mail?",
 };
 /// How much of a daily cap is used.
 pub const CAP_USE: Metric = Metric {

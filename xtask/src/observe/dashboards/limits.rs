@@ -1,12 +1,14 @@
 //! The panels about learned limits and caps, on the dashboard Providers.
 
-use delivery::metrics::limits::{BLOCKED, CAP_USE, LEARNED_CONNECTIONS, LEARNED_RATE};
+use delivery::metrics::limits::{
+    BLOCKED, CAP_USE, LEARNED_CONNECTIONS, LEARNED_RATE, TENANT_BLOCKS,
+};
 
 use super::{COUNT, PER_SECOND};
 use crate::observe::panel::Panel;
 use crate::observe::query::shown;
 
-pub(super) fn panels() -> [Panel; 4] {
+pub(super) fn panels() -> [Panel; 5] {
     // All workers report the same values.
     let of = |metric| shown(metric).only("provider", "$provider").max(&["provider", "source"]);
     let name = "{{provider}} from {{source}}";
@@ -17,6 +19,13 @@ pub(super) fn panels() -> [Panel; 4] {
             of(&BLOCKED),
             name,
             "Their mail is paused, and single messages test the provider. `postrider limit list` shows its reply.",
+        ),
+        Panel::lines(
+            "Blocked domains and campaigns",
+            COUNT,
+            shown(&TENANT_BLOCKS).only("provider", "$provider").max(&["provider"]),
+            "{{provider}}",
+            "That part of a tenant's mail is paused. `postrider limit list` names the tenant, and shows the reply.",
         ),
         Panel::lines(
             "Learned rate",
