@@ -143,7 +143,10 @@ impl Tasks {
         name: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.spawn_draining(name, self.shutdown.token().run_until_cancelled_owned(future).map(drop));
+        self.spawn_draining(
+            name,
+            self.shutdown.token().run_until_cancelled_owned(future).map(drop),
+        );
     }
 
     /// Like [`Self::spawn_until_shutdown`], for a `future` that sees the shutdown itself, and then finishes its work.

@@ -72,8 +72,10 @@ async fn serve(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Result
     let readiness = move || {
         Readiness::ready_if(queue.is_connected(), "no nats-server is connected, so webhooks wait")
     };
-    tasks
-        .spawn_draining("report readiness", deps.health.follow(readiness, tasks.shutdown().clone()));
+    tasks.spawn_draining(
+        "report readiness",
+        deps.health.follow(readiness, tasks.shutdown().clone()),
+    );
     tracing::info!("events service running");
     tasks.shutdown().requested().await;
     if let Err(busy) = tasks.finish(drain_deadline).await {
