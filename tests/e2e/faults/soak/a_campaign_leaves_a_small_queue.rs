@@ -101,7 +101,10 @@ async fn a_campaign_leaves_a_small_queue() -> anyhow::Result<()> {
         ("EVENT_KIND_DELIVERED", reachable),
     ];
     assert_eq!(reconciled.endings, endings.into());
-    ensure!(queued < JOB_BYTES * recipients.len() as u64, "{queued} bytes in the queue");
+    ensure!(scheduled < JOB_BYTES * recipients.len() as u64, "{scheduled} bytes are scheduled");
+    // The other tenant's messages wait in the queue, too, if the machine stalls.
+    let jobs = recipients.len() + submitted.len();
+    ensure!(queued < JOB_BYTES * jobs as u64, "{queued} bytes in the queue");
     ensure!(memory < NATS_MEMORY, "the nats-server took {memory} bytes");
     ensure!(sized(true, p99 < P99_SECONDS), "other mail took {p99} s");
     cluster.finish().await
