@@ -19,7 +19,8 @@ use crate::config::RawConfig;
 
 /// How long a process may take until it listens. Generous, because the machine may be busy.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longer than `ingest.drain_deadline`, so that ingest can end calls that stay open.
+const STOP_TIMEOUT: Duration = Duration::from_secs(45);
 const CONFIG_FILE: &str = "postrider.toml";
 /// The DNS records of sending domains, which the simulator serves.
 const ZONE_FILE: &str = "senders.zone";
