@@ -58,9 +58,18 @@ save_logs_and_delete_scratch() {
 }
 
 clean_up() {
+    # make forwards a signal that this script has got already.
+    trap '' INT TERM
     kill_leftovers
     if [ -n "$scratch" ]; then save_logs_and_delete_scratch; fi
 }
+
+# Below this, every service logs a warning (crates/runtime/src/files.rs), which fails its test.
+MIN_OPEN_FILES=4096
+if [[ $(ulimit -Hn) != unlimited && $(ulimit -Hn) -lt $MIN_OPEN_FILES ]]; then
+    echo "The hard limit of open files is $(ulimit -Hn), and the tests need $MIN_OPEN_FILES. Raise it, for example in /etc/security/limits.conf." >&2
+    exit 1
+fi
 
 has_nextest=yes
 deploy/tools.sh cargo-nextest || has_nextest=
