@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use model::{Reply, Timestamp};
+use model::{Reply, Tenant, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::learning::Seconds;
@@ -280,6 +280,11 @@ impl SlotGuard {
     pub async fn record(&self, answer: Answer<'_>, began: Timestamp) {
         let OwnedSlot { throttle, limiter, .. } = &self.slot;
         throttle.inner.record(limiter, answer, began).await;
+    }
+
+    /// Records that the provider has refused mail of `tenant`. From now on, a pause of the path holds that tenant.
+    pub fn record_refused_tenant(&self, tenant: &Tenant) {
+        self.slot.limiter.tracker().record_refused_tenant(tenant);
     }
 
     /// Learns that the provider has refused this slot's connection as one too many. The slot is then void. Returns

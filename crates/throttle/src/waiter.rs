@@ -1,7 +1,7 @@
 //! The interface of everything that competes for a path within one worker.
 
 use fair_queue::{Flow, Rank, RoundRobin};
-use model::Class;
+use model::{Class, Tenant};
 
 /// Something that opens connections and takes tokens on a path; in a worker, this is a site. Its pointer identifies
 /// it.
@@ -34,9 +34,9 @@ pub trait Waiter: Send + Sync {
     /// its next message.
     fn skip_bulk(&self) {}
 
-    /// Whether it has a notice for the operator. That is attempted during a block, because it may be about the block.
-    fn has_notice(&self) -> bool {
-        false
+    /// The tenants whose mail it has. A pause does not hold a tenant until one of its own attempts has failed.
+    fn tenants(&self) -> Vec<Tenant> {
+        Vec::new()
     }
 }
 

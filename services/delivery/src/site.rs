@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fair_queue::{FairQueue, Flow, Rank, RoundRobin};
-use model::{Class, Domain, Provider};
+use model::{Class, Domain, Provider, Tenant};
 use parking_lot::{Mutex, MutexGuard};
 use routing::Route;
 use throttle::Waiter;
@@ -403,8 +403,8 @@ impl Waiter for Site {
         self.lock().waiting.skip_bulk();
     }
 
-    fn has_notice(&self) -> bool {
-        self.lock().waiting.firsts().any(|(_, first)| first.active.job.tenant.is_operator())
+    fn tenants(&self) -> Vec<Tenant> {
+        self.lock().waiting.firsts().filter_map(|(flow, _)| flow.tenant.clone()).collect()
     }
 }
 

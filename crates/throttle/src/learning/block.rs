@@ -76,7 +76,7 @@ mod tests {
     use super::*;
     use crate::learning::tracker::{Answer, Attempt, Tracker};
     use crate::learning::{Seconds, timestamp};
-    use crate::{Limits, Scope};
+    use crate::{Limits, Scope, Waiter};
 
     /// A worker that starts at 20 messages a second, and shares each answer at once.
     struct Sender {
@@ -169,6 +169,32 @@ mod tests {
         sender.now -= 0.5;
         sender.block(1, Class::Transactional, Witness::PROVIDER);
         assert!(sender.pause(Class::Transactional) > 0.0);
+    }
+
+    impl Waiter for Tenant {
+        fn next_class(&self) -> Option<Class> {
+            Some(Class::Bulk)
+        }
+
+        fn tenants(&self) -> Vec<Tenant> {
+            vec![self.clone()]
+        }
+    }
+
+    #[test]
+    fn each_of_the_first_tenants_gets_one_probe_and_notices_get_any() {
+        let mut sender = Sender::new();
+        sender.block(MIN_REFUSALS, Class::Bulk, Witness::PROVIDER);
+        let mut probes = 0;
+        for number in 0..10_000 {
+            let tenant: Tenant = format!("tenant{}", number / 2).parse().unwrap();
+            if sender.tracker.exempts(&tenant) {
+                sender.tracker.record_refused_tenant(&tenant);
+                probes += 1;
+            }
+        }
+        assert_eq!(probes, 10);
+        assert!(sender.tracker.exempts(&Tenant::operator()));
     }
 
     #[test]

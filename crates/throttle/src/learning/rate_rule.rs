@@ -148,6 +148,11 @@ impl RateState {
         self.streak.is_block()
     }
 
+    /// Whether the provider accepts no mail: it blocks us, or has refused a probe.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_blocked() || self.pause.is_some_and(|pause| pause.length > FIRST_PAUSE)
+    }
+
     /// Whether mail of `class` may probe a block at any time, because no mail of that class was
     /// rejected yet.
     pub(crate) fn exempts(&self, class: Class) -> bool {
@@ -264,13 +269,13 @@ impl RateState {
     fn end_block(&mut self, bounds: Bounds, now: Seconds) {
         let start = bounds.start.unwrap_or(MAX_RATE);
         self.rate = self.cut.and(self.rate).map(|learned| learned.min(start));
-        self.valid_from = self.valid_from.min(now);
         self.end_pause(0.0, now);
     }
 
     /// Ends the pause. The rate then stays constant for `hold`.
     fn end_pause(&mut self, hold: Seconds, now: Seconds) {
         self.pause = None;
+        self.valid_from = self.valid_from.min(now);
         self.refusals = [0.0; 2];
         self.passed = 0.0;
         self.seen_at = now;

@@ -1,6 +1,7 @@
 //! A worker's copy of a scope's state, with its unsynchronized observations and its reservation under
 //! the caps. Does no I/O.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::{Class, Reply, Tenant, Timestamp, without_addresses};
@@ -9,13 +10,15 @@ use super::block::{Streak, Witness};
 use super::implicit_limit::Counts;
 use super::state::{Observations, State};
 use super::{Seconds, seconds, timestamp};
-use crate::{Bottleneck, Limits, Reason, Scope, Wait};
+use crate::{Bottleneck, Limits, Reason, Scope, Wait, Waiter};
 
 /// The maximum number of characters that are kept of a reply.
 const MAX_REPLY_CHARS: usize = 300;
 /// One reservation takes at most 1/`RESERVATION_PART` of what is left under the caps, so that other
 /// workers get some too.
 const RESERVATION_PART: u32 = 8;
+/// Once the provider has refused this many tenants in a row, a pause holds all others, too.
+const MAX_REFUSED_TENANTS: usize = 10;
 
 /// A provider's reply, classified by what it says about limits.
 #[derive(Debug, Clone, Copy)]
@@ -55,6 +58,8 @@ pub(crate) struct Tracker {
     demand: u32,
     /// Attempts that were spent since the last change, and not made.
     refunded: u32,
+    /// The tenants whose mail this worker has seen refused since the provider last accepted any.
+    refused_tenants: BTreeSet<Tenant>,
 }
 
 /// Attempts that this worker has reserved under the caps, and may make without synchronizing.
@@ -96,6 +101,7 @@ impl Tracker {
             reservation: CapReservation::default(),
             demand: 1,
             refunded: 0,
+            refused_tenants: BTreeSet::new(),
         }
     }
 
@@ -118,6 +124,22 @@ impl Tracker {
                 Some((Bottleneck::Pause(timestamp(until)), wait(Reason::Paused, until - now)))
             }
             Some(_) | None => self.full_cap(class, now),
+        }
+    }
+
+    /// Whether `waiter` may probe at once, because it has a notice, or mail of a tenant that was not refused. A tenant
+    /// can provoke a pause with domains that it hosts at the provider (ADR 92).
+    pub(crate) fn exempts(&self, waiter: &dyn Waiter) -> bool {
+        let refused = &self.refused_tenants;
+        let is_exempt = |tenant: &Tenant| {
+            tenant.is_operator() || refused.len() < MAX_REFUSED_TENANTS && !refused.contains(tenant)
+        };
+        self.state.pace.is_closed() && waiter.tenants().iter().any(is_exempt)
+    }
+
+    pub(crate) fn record_refused_tenant(&mut self, tenant: &Tenant) {
+        if self.refused_tenants.len() < MAX_REFUSED_TENANTS {
+            self.refused_tenants.insert(tenant.clone());
         }
     }
 
@@ -161,7 +183,7 @@ impl Tracker {
         let pace = &self.state.pace;
         let is_current = match answer {
             _ if seconds(began) >= pace.valid_from() => true,
-            Answer::Accepted(_) => pace.is_blocked(),
+            Answer::Accepted(_) => pace.is_closed(),
             Answer::Blocked(_, class, _) => pace.exempts(class),
             Answer::Unnamed(..) | Answer::TooFast(_) | Answer::TooManyMessages(..) => false,
         };
@@ -171,6 +193,7 @@ impl Tracker {
         match answer {
             Answer::Accepted(attempt) => {
                 self.observations.replies.streak = Streak::default();
+                self.refused_tenants.clear();
                 return self.record_passed(attempt, None);
             }
             Answer::Unnamed(attempt, refusal) => {
@@ -272,8 +295,12 @@ impl Tracker {
     /// Adopts `state` if it is newer.
     pub(crate) fn merge(&mut self, state: &State, now: Seconds) {
         let before = self.state.pace.valid_from();
+        let was_closed = self.state.pace.is_closed();
         self.state.merge(state);
         self.state.forget_old(now);
+        if was_closed && !self.state.pace.is_closed() {
+            self.refused_tenants.clear();
+        }
         if self.state.pace.valid_from() > before {
             self.observations.replies = super::rate_rule::Replies::default();
         }

@@ -7,7 +7,7 @@
 use classify::{LimitKind, Refusal, SmtpStage, Subject};
 use model::{Address, Provider, Reply, Timestamp};
 use smtp::client::{Outcome, Party};
-use throttle::{Answer, Attempt, SlotGuard};
+use throttle::{Answer, Attempt, SlotGuard, Waiter as _};
 
 use super::block::Block;
 use super::peer::Permit;
@@ -58,6 +58,7 @@ pub(super) async fn record_outcome(
     if refusal.by == Party::Us {
         return None;
     }
+    permit.slot.record_refused_tenant(&active.job.tenant);
     let stage = stage(refusal.verb);
     let read = |reply: &Reply| RefusalEffect::of(sender, &hop.provider, stage, reply);
     let meaning = read(&refusal.reply);
@@ -225,6 +226,9 @@ pub(super) async fn record_failure(
     began: Timestamp,
 ) -> Option<Reaction> {
     let Permit { slot, target } = permit;
+    for tenant in site.tenants() {
+        slot.record_refused_tenant(&tenant);
+    }
     let refusal = failure.refused_at.zip(failure.reply.as_ref());
     let hop = failure.hop.as_ref();
     let provider = &target.path.provider;
