@@ -158,8 +158,11 @@ fn safety(world: &World, outcome: &Outcome) -> Vec<String> {
     let all = || world.campaigns.iter().chain(&world.probes).zip(&outcome.accepted);
     for (number, (campaign, accepted)) in all().enumerate() {
         let different = accepted.iter().map(|it| it.0).collect::<BTreeSet<_>>().len();
-        let is_failing = world.groups[campaign.group].behaviour.is_failing();
-        let expected = if is_failing { 0 } else { campaign.messages as usize };
+        let expected = match world.groups[campaign.group].behaviour {
+            Behaviour::Hostile(_) => different,
+            behaviour if behaviour.is_failing() => 0,
+            _ => campaign.messages as usize,
+        };
         if (different, accepted.len()) != (expected, expected) {
             let copies = accepted.len();
             violations.push(format!(

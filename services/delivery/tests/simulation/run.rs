@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::edges::mx_hosts::MxHosts;
 use crate::edges::{dns, nats, redis};
-use crate::world::{Behaviour, Campaign, Destination, Start, World};
+use crate::world::{Behaviour, Block, Campaign, Destination, Group, Start, World};
 
 const NATS: &str = "127.0.0.1:4222";
 const REDIS: &str = "127.0.0.1:6379";
@@ -92,8 +92,8 @@ async fn run_to_end(world: Arc<World>) -> anyhow::Result<Outcome> {
     let records = Records::new(&queue, &tasks, tasks.shutdown());
     let all = world.campaigns.iter().chain(&world.probes).cloned().enumerate();
     let submissions = all.map(|(number, campaign)| {
-        let domains = world.groups[campaign.group].domains;
-        tokio::spawn(submit(records.clone(), number, campaign, domains))
+        let group = world.groups[campaign.group].clone();
+        tokio::spawn(submit(records.clone(), number, campaign, group))
     });
     let submissions: Vec<_> = submissions.collect();
 
@@ -199,12 +199,12 @@ fn config(world: &World) -> RawConfig {
     config
 }
 
-/// Stores the jobs of a campaign at its time, as ingest does. Suspends and resumes it, as control does.
+/// Stores the jobs of a campaign at its time, as ingest does. Suspends, resumes or retries it, as control does.
 async fn submit(
     records: Records,
     number: usize,
     campaign: Campaign,
-    domains: u32,
+    Group { domains, behaviour, .. }: Group,
 ) -> anyhow::Result<()> {
     let began = Instant::now();
     let due_at = SystemClock.now() + campaign.due_at();
@@ -212,7 +212,7 @@ async fn submit(
     let suspension = suspension(number, &campaign)?;
     let revision = match campaign.start {
         Start::Resumed(_) => Some(rules.set(&suspension.key(), &suspension).await?),
-        Start::AtOnce | Start::Scheduled(_) => None,
+        Start::AtOnce | Start::Scheduled(_) | Start::Retried(_) => None,
     };
     sleep_until(began + campaign.submitted_at).await;
     let publisher = &records.queue().publisher();
@@ -221,13 +221,14 @@ async fn submit(
     let jobs = messages.into_iter().map(|message| {
         let destination = Destination { group: campaign.group, number: message % domains };
         let recipient = format!("{number}-{message}@{}", destination.domain());
-        job(number, &campaign, &recipient, due_at)
+        job(number, &campaign, behaviour, &recipient, due_at)
     });
     let recipients = Recipients::of(campaign.messages as usize);
+    let is_retried = matches!(campaign.start, Start::Retried(_));
     let storing = stream::iter(jobs).map(|job| async move {
         let job = job?;
         let payload = api::encode_job(&job).into();
-        match job.send_at {
+        match job.send_at.or(is_retried.then_some(job.expires_at)) {
             Some(at) => {
                 publisher
                     .wait((&job).into(), WaitReason::Time, at, payload, Batching::Allowed)
@@ -238,9 +239,13 @@ async fn submit(
         anyhow::Ok(())
     });
     storing.buffered(STORED_AT_ONCE).try_collect::<()>().await?;
+    sleep_until(began + campaign.due_at()).await;
     if let Some(revision) = revision {
-        sleep_until(began + campaign.due_at()).await;
         rules.remove(&suspension.key(), revision).await?;
+    } else if is_retried {
+        let selection = &suspension.selection;
+        let retry = api::encode_retry(selection);
+        publisher.request_review(selection.tenant.as_ref(), due_at, retry).await?;
     }
     Ok(())
 }
@@ -265,13 +270,14 @@ fn suspension(number: usize, campaign: &Campaign) -> anyhow::Result<MailRule> {
 fn job(
     number: usize,
     campaign: &Campaign,
+    behaviour: Behaviour,
     recipient: &str,
     due_at: Timestamp,
 ) -> anyhow::Result<Job> {
     let body = Bytes::from_static(BODY);
-    let is_suspended = matches!(campaign.start, Start::Resumed(_));
-    // Only a suspension needs the name. The guard would hold a named campaign back after its first portion.
-    let name = if is_suspended { number.to_string() } else { String::new() };
+    let needs_name = matches!(campaign.start, Start::Resumed(_) | Start::Retried(_))
+        || behaviour == Behaviour::Blocks(Block::Campaign);
+    let name = if needs_name { number.to_string() } else { String::new() };
     Ok(Job {
         id: JobId::fresh(),
         message_id: MessageId::fresh(),
@@ -281,7 +287,8 @@ fn job(
         from_domain: "sender.test".parse()?,
         recipient: recipient.parse()?,
         recipient_key: RecipientKey::from_bytes([0; 8]),
-        attempt: u32::from(is_suspended),
+        // The guard would hold back the first attempts of a named campaign.
+        attempt: u32::from(needs_name),
         accepted_at: SystemClock.now(),
         send_at: matches!(campaign.start, Start::Scheduled(_)).then_some(due_at),
         expires_at: due_at + campaign.lifetime,

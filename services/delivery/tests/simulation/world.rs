@@ -17,6 +17,8 @@ const OTHER: usize = 1;
 /// Single messages are submitted during this time.
 const PROBING: Duration = Duration::from_secs(60);
 pub(crate) const BLOCKS_END: Duration = Duration::from_secs(60);
+pub(crate) const ADDRESS_BLOCKED: &str = "554 5.7.1 your IP address is on our block list\r\n";
+pub(crate) const TOO_FAST: &str = "450 4.7.1 rate limit exceeded, too many messages, slow down\r\n";
 
 #[derive(Debug, Clone)]
 pub(crate) struct World {
@@ -51,8 +53,10 @@ pub(crate) enum Behaviour {
     /// It refuses the messages beyond this many a second.
     HiddenLimit(u32),
     Greylists,
-    /// It refuses all mail at this stage, until [`BLOCKS_END`].
-    Blocks(Stage),
+    /// It refuses all mail until [`BLOCKS_END`].
+    Blocks(Block),
+    /// A tenant's own domains at Google. Each accepts one message, and answers all others with this reply.
+    Hostile(&'static str),
     /// It never answers the final dot.
     Stalls,
     RefusesConnections,
@@ -60,11 +64,13 @@ pub(crate) enum Behaviour {
     SilentDns,
 }
 
+/// What a destination objects to, and when it says so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
-    Greeting,
-    Recipient,
-    FinalDot,
+pub(crate) enum Block {
+    SourceAtGreeting,
+    SourceAtRecipient,
+    SendingDomain,
+    Campaign,
 }
 
 /// Messages that are submitted together.
@@ -86,6 +92,8 @@ pub(crate) enum Start {
     Scheduled(Duration),
     /// It is suspended until this time.
     Resumed(Duration),
+    /// It was deferred for long, and is retried at this time.
+    Retried(Duration),
 }
 
 /// One domain of a group.
@@ -141,7 +149,7 @@ impl Campaign {
     pub(crate) fn due_at(&self) -> Duration {
         match self.start {
             Start::AtOnce => self.submitted_at,
-            Start::Scheduled(at) | Start::Resumed(at) => at,
+            Start::Scheduled(at) | Start::Resumed(at) | Start::Retried(at) => at,
         }
     }
 }
@@ -173,15 +181,61 @@ impl World {
             world.add_campaign(class, rng);
         }
         world.add_probes(usual_class, rng);
-        for group in &mut world.groups[OTHER + 1..] {
+        world.add_blocks(rng);
+        for campaign in &mut world.campaigns {
+            if let Start::Scheduled(at) | Start::Resumed(at) = campaign.start
+                && rng.random_bool(0.3)
+            {
+                campaign.start = Start::Retried(at);
+            }
+        }
+        if rng.random_bool(0.1) {
+            world.add_hostile_tenant(rng);
+        }
+        world
+    }
+
+    /// Turns some of the working groups into ones that block mail.
+    fn add_blocks(&mut self, rng: &mut StdRng) {
+        for group in &mut self.groups[OTHER + 1..] {
             if group.behaviour == Behaviour::Works && rng.random_bool(0.3) {
-                let stages = [Stage::Greeting, Stage::Recipient, Stage::FinalDot];
-                group.behaviour = Behaviour::Blocks(one_of(rng, &stages));
+                let blocks =
+                    [Block::SourceAtGreeting, Block::SourceAtRecipient, Block::SendingDomain];
+                group.behaviour = Behaviour::Blocks(one_of(rng, &blocks));
                 // At Google, these are customers with rules of their own.
                 group.is_at_google |= rng.random_bool(0.3);
             }
         }
-        world
+        // Content pauses only bulk mail.
+        if self.campaigns.iter().all(|campaign| campaign.class == Class::Bulk) {
+            for group in &mut self.groups[OTHER + 1..] {
+                if group.behaviour == Behaviour::Works && rng.random_bool(0.15) {
+                    group.behaviour = Behaviour::Blocks(Block::Campaign);
+                }
+            }
+        }
+    }
+
+    /// Adds a tenant that tries to get the source paused at Google, while the others send nothing there.
+    fn add_hostile_tenant(&mut self, rng: &mut StdRng) {
+        let behaviour = Behaviour::Hostile(one_of(rng, &[ADDRESS_BLOCKED, TOO_FAST]));
+        let domains = one_of(rng, &[4, 40]);
+        self.groups.push(Group { behaviour, is_at_google: true, ..Group::working(domains, rng) });
+        let class = one_of(rng, &Class::ALL);
+        for (second, messages) in [(0, domains), (4, 200)] {
+            self.campaigns.push(Campaign {
+                tenant: 4,
+                class,
+                group: self.groups.len() - 1,
+                messages,
+                submitted_at: self.workers[0].0 + seconds(second),
+                start: Start::AtOnce,
+                lifetime: seconds(150),
+            });
+        }
+        for probe in self.probes.iter_mut().filter(|probe| probe.group == GOOGLE) {
+            probe.submitted_at += seconds(90);
+        }
     }
 
     /// The same world with only the probes.

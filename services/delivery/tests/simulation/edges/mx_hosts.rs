@@ -10,9 +10,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 
-use crate::world::{BLOCKS_END, Behaviour, Stage, World};
+use crate::world::{ADDRESS_BLOCKED, BLOCKS_END, Behaviour, Block, TOO_FAST, World};
 
-const ADDRESS_BLOCKED: &str = "554 5.7.1 your IP address is on our block list\r\n";
+const CONTENT_BLOCKED: &str = "451 4.7.1 message content rejected as spam\r\n";
 const DOMAIN_BLOCKED: &str = "550 5.7.26 unauthenticated mail is not accepted\r\n";
 
 /// All MX hosts.
@@ -23,7 +23,8 @@ pub(crate) struct MxHosts {
     /// For each group, how many attempts it has refused for a block.
     pub(crate) blocked: Mutex<Vec<u32>>,
     began: Instant,
-    greylisted: Mutex<BTreeSet<String>>,
+    /// The greylisted recipients, and the hostile domains that have had their message.
+    seen: Mutex<BTreeSet<String>>,
     /// For each group, when it has accepted recipients in the last second.
     recent: Mutex<Vec<VecDeque<Instant>>>,
 }
@@ -35,7 +36,7 @@ impl MxHosts {
             ledger: Mutex::default(),
             blocked: Mutex::new(vec![0; world.groups.len()]),
             began: Instant::now(),
-            greylisted: Mutex::default(),
+            seen: Mutex::default(),
             recent: Mutex::new(vec![VecDeque::new(); world.groups.len()]),
         });
         let serving = Arc::clone(&hosts);
@@ -54,7 +55,7 @@ impl MxHosts {
         group: usize,
     ) -> std::io::Result<()> {
         let behaviour = self.world.groups[group].behaviour;
-        if self.blocks(group, Stage::Greeting) {
+        if self.blocks(group, Block::SourceAtGreeting) {
             return socket.write_all(ADDRESS_BLOCKED.as_bytes()).await;
         }
         let mut replies = String::from("220 mx.test\r\n");
@@ -71,7 +72,11 @@ impl MxHosts {
                 return Ok(());
             }
             replies += match line.get(..4).unwrap_or(&line) {
-                ".\r\n" if self.blocks(group, Stage::FinalDot) => {
+                ".\r\n" if self.blocks(group, Block::Campaign) => {
+                    is_in_data = false;
+                    CONTENT_BLOCKED
+                }
+                ".\r\n" if self.blocks(group, Block::SendingDomain) => {
                     is_in_data = false;
                     DOMAIN_BLOCKED
                 }
@@ -83,8 +88,9 @@ impl MxHosts {
                 _ if is_in_data => "",
                 "EHLO" => "250-mx.test\r\n250 PIPELINING\r\n",
                 "RCPT" => {
-                    let local_part = line.split(['<', '@']).nth(1).unwrap_or_default();
-                    let refusal = self.refusal(group, local_part);
+                    let address = line.split(['<', '>']).nth(1).unwrap_or_default();
+                    let (local_part, domain) = address.split_once('@').unwrap_or_default();
+                    let refusal = self.refusal(group, local_part, domain);
                     recipient = refusal.is_none().then(|| local_part.to_owned());
                     refusal.unwrap_or("250 2.1.5 ok\r\n")
                 }
@@ -99,25 +105,26 @@ impl MxHosts {
         }
     }
 
-    /// Whether `group` refuses an attempt at `stage` now. Counts it.
-    fn blocks(&self, group: usize, stage: Stage) -> bool {
-        let blocks = self.world.groups[group].behaviour == Behaviour::Blocks(stage)
+    /// Whether `group` refuses an attempt for `block` now. Counts it.
+    fn blocks(&self, group: usize, block: Block) -> bool {
+        let blocks = self.world.groups[group].behaviour == Behaviour::Blocks(block)
             && self.began.elapsed() < BLOCKS_END;
         self.blocked.lock()[group] += u32::from(blocks);
         blocks
     }
 
-    fn refusal(&self, group: usize, recipient: &str) -> Option<&'static str> {
+    fn refusal(&self, group: usize, recipient: &str, domain: &str) -> Option<&'static str> {
         match self.world.groups[group].behaviour {
-            _ if self.blocks(group, Stage::Recipient) => Some(ADDRESS_BLOCKED),
-            Behaviour::Greylists if self.greylisted.lock().insert(recipient.to_owned()) => {
+            _ if self.blocks(group, Block::SourceAtRecipient) => Some(ADDRESS_BLOCKED),
+            Behaviour::Greylists if self.seen.lock().insert(recipient.to_owned()) => {
                 Some("450 4.2.0 greylisted, try again later\r\n")
             }
+            Behaviour::Hostile(reply) if !self.seen.lock().insert(domain.to_owned()) => Some(reply),
             Behaviour::HiddenLimit(per_second) => {
                 let recent = &mut self.recent.lock()[group];
                 recent.retain(|at| at.elapsed() < Duration::from_secs(1));
                 if recent.len() >= per_second as usize {
-                    return Some("450 4.7.1 rate limit exceeded, too many messages, slow down\r\n");
+                    return Some(TOO_FAST);
                 }
                 recent.push_back(Instant::now());
                 None
