@@ -194,16 +194,6 @@ impl Reports {
         Ok(consumer.is_some_and(|consumer| consumer.num_waiting > 0))
     }
 
-    /// When the last report was stored, if one ever was.
-    pub async fn last_arrival(&self) -> Result<Option<model::Timestamp>, QueueError> {
-        let stream = self.jetstream.get_stream(REPORTS).await;
-        let stream = stream.map_err(QueueError::from_request)?;
-        let state = &stream.cached_info().state;
-        Ok(crate::nats::time::timestamp(state.last_timestamp)
-            .ok()
-            .filter(|_| state.last_sequence > 0))
-    }
-
     /// Pulls reports as they arrive. All processes share one consumer.
     pub async fn pull(
         &self,
