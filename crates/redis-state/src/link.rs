@@ -13,6 +13,7 @@ use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, Pipeline, RedisError, Re
 use tokio::time::{Instant, timeout};
 
 use crate::pending_writes::PendingWrites;
+use crate::pipelining::AutoPipeline;
 use crate::{Address, RedisStateError, Settings};
 
 /// Requests that may wait to be written; the default of 50 makes bursts queue behind each other.
@@ -28,6 +29,7 @@ pub(crate) struct Link {
     state: Mutex<State>,
     dialling: tokio::sync::Mutex<()>,
     pending_writes: PendingWrites,
+    pub(crate) auto_pipeline: AutoPipeline,
 }
 
 /// A connection with its generation, so that a late failure does not close a newer connection.
@@ -62,6 +64,7 @@ impl Link {
             state: Mutex::default(),
             dialling: tokio::sync::Mutex::default(),
             pending_writes: PendingWrites::default(),
+            auto_pipeline: AutoPipeline::default(),
         })
     }
 
