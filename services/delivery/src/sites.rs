@@ -69,6 +69,7 @@ impl Sites {
     /// back to the queue.
     pub(crate) fn push(&self, placement: Placement, active: ActiveJob) {
         let Placement { route, pool, published } = &placement;
+        self.sender.hosted_refusals.record_job(&active.job.tenant);
         self.misnamed.check(active.job.destination(), route.provider());
         if let Some(limited) = self.limited_scope(route.provider(), &active) {
             return self.hold(limited, placement, active);

@@ -188,13 +188,13 @@ mod tests {
         let mut probes = 0;
         for number in 0..10_000 {
             let tenant: Tenant = format!("tenant{}", number / 2).parse().unwrap();
-            if sender.tracker.exempts(&tenant) {
+            if sender.tracker.may_probe(&tenant) {
                 sender.tracker.record_refused_tenant(&tenant);
                 probes += 1;
             }
         }
         assert_eq!(probes, 10);
-        assert!(sender.tracker.exempts(&Tenant::operator()));
+        assert!(sender.tracker.may_probe(&Tenant::operator()));
     }
 
     #[test]

@@ -138,7 +138,7 @@ impl RateState {
         rates.reduce(f64::min)
     }
 
-    /// Nothing may be sent until this time, and then only probes.
+    /// The time of the next probe, during a pause.
     pub(crate) fn paused_until(&self) -> Option<Seconds> {
         self.pause.map(|_| self.valid_from)
     }
@@ -153,13 +153,18 @@ impl RateState {
         self.is_blocked() || self.pause.is_some_and(|pause| pause.length > FIRST_PAUSE)
     }
 
+    /// Whether an accepted attempt that `began` before the next probe was due ends the pause.
+    pub(crate) fn is_ended_by(&self, began: Seconds) -> bool {
+        self.is_blocked() || self.is_closed() && self.pause.is_some_and(|pause| began > pause.since)
+    }
+
     /// Whether mail of `class` may probe a block at any time, because no mail of that class was
     /// rejected yet.
     pub(crate) fn exempts(&self, class: Class) -> bool {
         self.is_blocked() && class == Class::Transactional && !self.streak.has_transactional
     }
 
-    /// Attempts that began before this time must not be reported.
+    /// Attempts that began before this time say nothing about the rate.
     pub(crate) fn valid_from(&self) -> Seconds {
         self.valid_from
     }

@@ -129,7 +129,7 @@ impl Tracker {
 
     /// Whether `waiter` may probe at once, because it has a notice, or mail of a tenant that was not refused. A tenant
     /// can provoke a pause with domains that it hosts at the provider (ADR 92).
-    pub(crate) fn exempts(&self, waiter: &dyn Waiter) -> bool {
+    pub(crate) fn may_probe(&self, waiter: &dyn Waiter) -> bool {
         let refused = &self.refused_tenants;
         let is_exempt = |tenant: &Tenant| {
             tenant.is_operator() || refused.len() < MAX_REFUSED_TENANTS && !refused.contains(tenant)
@@ -183,7 +183,7 @@ impl Tracker {
         let pace = &self.state.pace;
         let is_current = match answer {
             _ if seconds(began) >= pace.valid_from() => true,
-            Answer::Accepted(_) => pace.is_closed(),
+            Answer::Accepted(_) => pace.is_ended_by(seconds(began)),
             Answer::Blocked(_, class, _) => pace.exempts(class),
             Answer::Unnamed(..) | Answer::TooFast(_) | Answer::TooManyMessages(..) => false,
         };

@@ -23,7 +23,7 @@ impl PathLimiter {
         if let Some(group) = self.group() {
             group.check_open(waiter)?;
         }
-        let is_exempt = self.tracker().exempts(waiter.as_ref());
+        let is_exempt = self.tracker().may_probe(waiter.as_ref());
         let stop = |class| {
             let tracker = self.tracker();
             if is_exempt { tracker.full_cap(class, now()) } else { tracker.stop(class, now()) }

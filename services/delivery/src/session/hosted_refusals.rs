@@ -4,6 +4,8 @@
 //! Anybody can have domains on a provider's hosts, and write their refusals. So a few domains do not speak for the
 //! provider's other domains, and one tenant's recipients do not speak for the other tenants.
 
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use model::{Domain, Path, Tenant};
@@ -30,6 +32,9 @@ pub(crate) struct HostedRefusals {
     refusing: Cache<Path, Vec<String>>,
     accepted_tenants: Cache<Path, LatestTenants>,
     refused_tenants: Cache<Path, LatestTenants>,
+    /// The tenant of the worker's first job, and whether it has had another's since.
+    first_tenant: OnceLock<Tenant>,
+    is_shared: AtomicBool,
 }
 
 impl Default for HostedRefusals {
@@ -39,25 +44,37 @@ impl Default for HostedRefusals {
             refusing: Cache::new(MAX_PATHS, Expiry::TimeToLive(REFUSING_TTL)),
             accepted_tenants: Cache::new(MAX_PATHS, Expiry::TimeToLive(TENANT_TTL)),
             refused_tenants: Cache::new(MAX_PATHS, Expiry::TimeToLive(TENANT_TTL)),
+            first_tenant: OnceLock::new(),
+            is_shared: AtomicBool::default(),
         }
     }
 }
 
 impl HostedRefusals {
+    pub(crate) fn record_job(&self, tenant: &Tenant) {
+        if !tenant.is_operator() && self.first_tenant.get_or_init(|| tenant.clone()) != tenant {
+            self.is_shared.store(true, Ordering::Relaxed);
+        }
+    }
+
     pub(super) fn record_delivery(&self, path: &Path, tenant: &Tenant, domain: &Domain) {
         add(&self.accepting, path, domain);
         add_tenant(&self.accepted_tenants, path, tenant);
     }
 
-    /// Records a block or rate-limit reply to mail of `tenant`. Returns whether it may be about that tenant alone: the
+    /// Records a refusal of mail of `tenant`. Returns whether it may be about that tenant alone: the
     /// path accepts another tenant's mail, and has refused no other's.
     pub(super) fn record_tenant_refusal(&self, path: &Path, tenant: &Tenant) -> bool {
         add_tenant(&self.refused_tenants, path, tenant);
-        let has_other = |tenants: &Cache<Path, LatestTenants>| {
-            let latest = tenants.get(path).unwrap_or_default();
-            latest.iter().any(|(other, at)| other != tenant && at.elapsed() < TENANT_TTL)
-        };
-        has_other(&self.accepted_tenants) && !has_other(&self.refused_tenants)
+        has_other(&self.accepted_tenants, path, tenant)
+            && !has_other(&self.refused_tenants, path, tenant)
+    }
+
+    /// The same for a rate-limit reply. Here idle tenants count, too: their next message would end a pause, but a
+    /// lowered rate lasts for a day.
+    pub(super) fn record_tenant_limit(&self, path: &Path, tenant: &Tenant) -> bool {
+        add_tenant(&self.refused_tenants, path, tenant);
+        self.is_shared.load(Ordering::Relaxed) && !has_other(&self.refused_tenants, path, tenant)
     }
 
     /// Records a rate-limit reply for a hosted `domain`. Returns whether the limit applies to other
@@ -78,6 +95,11 @@ fn add(cache: &Cache<Path, Vec<String>>, path: &Path, domain: &Domain) -> Vec<St
     }
     cache.insert(path.clone(), domains.clone());
     domains
+}
+
+fn has_other(cache: &Cache<Path, LatestTenants>, path: &Path, tenant: &Tenant) -> bool {
+    let latest = cache.get(path).unwrap_or_default();
+    latest.iter().any(|(other, at)| other != tenant && at.elapsed() < TENANT_TTL)
 }
 
 /// Ignores notices, because a tenant chooses the addresses of its contacts.
@@ -131,6 +153,18 @@ mod tests {
             refusals.record_tenant_refusal(&path(), &rival);
         }
         assert!(refusals.record_tenant_refusal(&path(), &rival), "the other refusal is old");
+    }
+
+    #[test]
+    fn one_tenant_does_not_lower_the_rate_of_idle_ones() {
+        let refusals = HostedRefusals::default();
+        let [rival, acme]: [Tenant; 2] = ["rival", "acme"].map(|name| name.parse().unwrap());
+        refusals.record_job(&rival);
+        refusals.record_job(&Tenant::operator());
+        assert!(!refusals.record_tenant_limit(&path(), &rival), "it is the only tenant");
+        refusals.record_job(&acme);
+        assert!(refusals.record_tenant_limit(&path(), &rival));
+        assert!(!refusals.record_tenant_limit(&path(), &acme), "both are refused");
     }
 
     #[test]

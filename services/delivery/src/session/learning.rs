@@ -7,7 +7,7 @@
 use classify::{LimitKind, Refusal, SmtpStage, Subject};
 use model::{Address, Provider, Reply, Timestamp};
 use smtp::client::{Outcome, Party};
-use throttle::{Answer, Attempt, SlotGuard, Waiter as _};
+use throttle::{Answer, Attempt, SlotGuard};
 
 use super::block::Block;
 use super::peer::Permit;
@@ -58,10 +58,12 @@ pub(super) async fn record_outcome(
     if refusal.by == Party::Us {
         return None;
     }
-    permit.slot.record_refused_tenant(&active.job.tenant);
     let stage = stage(refusal.verb);
     let read = |reply: &Reply| RefusalEffect::of(sender, &hop.provider, stage, reply);
     let meaning = read(&refusal.reply);
+    if meaning != RefusalEffect::Other || sender.throttle.is_blocked(&permit.target.path) {
+        permit.slot.record_refused_tenant(&active.job.tenant);
+    }
     let addresses = active.job.sender.iter().chain([&active.job.recipient]);
     // Servers quote addresses, and a tenant can write "rate limited" into one.
     if meaning != RefusalEffect::Other && read(&without(addresses, &refusal.reply)) != meaning {
@@ -185,15 +187,17 @@ impl Transaction<'_> {
     }
 
     /// Whether a throttling reply may have been written by the tenant's own recipients.
-    fn may_be_tenants_limit(&self, stage: SmtpStage) -> bool {
+    fn may_be_tenants_limit(&self, limited: LimitKind, stage: SmtpStage) -> bool {
         let job = &self.active.job;
+        let path = &self.permit.target.path;
+        let refusals = &self.sender.hosted_refusals;
         stage.knows_the_recipient()
             && !self.is_relayed
             && !routing::is_own_domain(job.destination().as_str(), self.mx_host)
-            && self
-                .sender
-                .hosted_refusals
-                .record_tenant_refusal(&self.permit.target.path, &job.tenant)
+            && match limited {
+                LimitKind::Connections => refusals.record_tenant_refusal(path, &job.tenant),
+                _ => refusals.record_tenant_limit(path, &job.tenant),
+            }
     }
 
     /// Records a throttling reply. Returns whether it limits a scope.
@@ -203,7 +207,7 @@ impl Transaction<'_> {
         if self.may_be_customers_limit(limited, stage, reply) {
             return self.record_refusal(ScopeKind::RecipientDomain, too_fast).await;
         }
-        if limited == LimitKind::SendingDomain || self.may_be_tenants_limit(stage) {
+        if limited == LimitKind::SendingDomain || self.may_be_tenants_limit(limited, stage) {
             return self.record_refusal(ScopeKind::SendingDomain, too_fast).await;
         }
         self.sender.host_health.record_limit(target);
@@ -226,9 +230,6 @@ pub(super) async fn record_failure(
     began: Timestamp,
 ) -> Option<Reaction> {
     let Permit { slot, target } = permit;
-    for tenant in site.tenants() {
-        slot.record_refused_tenant(&tenant);
-    }
     let refusal = failure.refused_at.zip(failure.reply.as_ref());
     let hop = failure.hop.as_ref();
     let provider = &target.path.provider;

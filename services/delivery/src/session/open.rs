@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{EventKind, Timestamp};
+use throttle::Waiter as _;
 use tokio::time::timeout;
 
 use super::admit::{admit, wait_for_slot};
@@ -72,6 +73,9 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedCo
             }
             let mut reaction = None;
             if let Some(permit) = &permit {
+                for tenant in site.tenants() {
+                    permit.slot.record_refused_tenant(&tenant);
+                }
                 if failure.reply.is_none() {
                     permit.slot.release_token();
                 } else {
