@@ -5,6 +5,7 @@ pub(crate) mod duplicates;
 pub(crate) mod first_portion;
 pub(crate) mod mail_rules;
 pub(crate) mod poison;
+pub(crate) mod proven;
 pub(crate) mod scopes;
 pub(crate) mod screen;
 pub(crate) mod send_locks;
@@ -17,6 +18,7 @@ use queue::JobLease;
 
 use self::duplicate_risk::DuplicateRisk;
 use self::duplicates::InProgress;
+use self::proven::Priority;
 use self::scopes::ScopeKind;
 use crate::window::WindowPermit;
 
@@ -31,8 +33,7 @@ pub(crate) struct ActiveJob {
     pub(crate) initial_risk: DuplicateRisk,
     /// When the nats-server stored the job.
     pub(crate) stored_at: Timestamp,
-    /// Whether its domain had recently accepted mail when the job was pulled.
-    pub(crate) is_proven: bool,
+    pub(crate) priority: Priority,
     /// Whether the job was already moved to another MX host because one had a problem.
     pub(crate) was_moved: bool,
     /// The last tenant scope whose rate limit the job has passed.
@@ -48,8 +49,18 @@ impl ActiveJob {
         Flow {
             class: self.job.class,
             tenant: Some(self.job.tenant.clone()),
-            is_proven: self.is_proven,
+            is_proven: self.has_priority(),
         }
+    }
+
+    /// Whether it goes before its tenant's jobs for unproven domains.
+    pub(crate) fn has_priority(&self) -> bool {
+        !matches!(self.priority, Priority::Unproven)
+    }
+
+    /// Whether its domain had recently accepted mail when the job was pulled.
+    pub(crate) fn has_proven_domain(&self) -> bool {
+        matches!(self.priority, Priority::Proven)
     }
 
     /// The current duplicate risk. It rises if the job lease may have become shared.

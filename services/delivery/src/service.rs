@@ -29,6 +29,7 @@ use crate::job::duplicates::Duplicates;
 use crate::job::first_portion::FirstPortions;
 use crate::job::mail_rules::MailRules;
 use crate::job::poison::PoisonGuard;
+use crate::job::proven::ProvenDomains;
 use crate::job::screen::Screen;
 use crate::job::send_locks::SendLocks;
 use crate::judge::Judge;
@@ -50,7 +51,7 @@ use crate::session::refusal_warnings::RefusalWarnings;
 use crate::session::sender::Sender;
 use crate::settle::failures::FailureRecorder;
 use crate::settle::problem_detector::ProblemDetector;
-use crate::settle::{self, QUEUE_FLUSH_TIMEOUT, REDIS_FLUSH_TIMEOUT, Settler};
+use crate::settle::{QUEUE_FLUSH_TIMEOUT, REDIS_FLUSH_TIMEOUT, Settler};
 use crate::sites::Sites;
 use crate::sources::Sources;
 use crate::window::Window;
@@ -228,7 +229,7 @@ async fn assemble(
         history: history.clone(),
         clock: Arc::clone(&clock),
         ack_wait: queue.ack_wait(),
-        proven_domains: settle::proven_domains(),
+        proven_domains: ProvenDomains::default(),
         metrics: DeliveryMetrics::new(&metrics, config.named_providers()),
         traces,
         traffic: Arc::default(),

@@ -14,7 +14,7 @@ pub(crate) mod traffic;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Body, Clock, Domain, Event, EventKind, Job, JobId, Timestamp};
+use model::{Body, Clock, Event, EventKind, Job, JobId, Timestamp};
 use queue::{Batching, EventRecorder, JobLease, Publisher, QueueError, SharedBodies, WaitReason};
 use redis_state::History;
 use runtime::Shutdown;
@@ -23,8 +23,8 @@ use tokio::sync::oneshot;
 
 use self::failures::FailureRecorder;
 use self::traffic::Traffic;
-use crate::cache::{Cache, Expiry};
 use crate::job::ActiveJob;
+use crate::job::proven::ProvenDomains;
 use crate::judge::Judgement;
 use crate::metrics::DeliveryMetrics;
 
@@ -41,14 +41,6 @@ const MAX_OUTAGE: Duration = Duration::from_secs(7 * 86_400);
 pub(crate) const QUEUE_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long shutdown waits for pending writes to Redis.
 pub(crate) const REDIS_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many domains that have accepted mail are remembered, and for how long.
-const MAX_PROVEN_DOMAINS: usize = 100_000;
-const PROVEN_FOR: Duration = Duration::from_secs(24 * 3600);
-
-/// An empty [`Settler::proven_domains`].
-pub(crate) fn proven_domains() -> Cache<Domain, ()> {
-    Cache::new(MAX_PROVEN_DOMAINS, Expiry::TimeToLive(PROVEN_FOR))
-}
 
 /// Dropped when the completion record is written, or when none will be. This wakes the receiver.
 #[derive(Debug, Default)]
@@ -82,8 +74,7 @@ pub(crate) struct Settler {
     pub(crate) clock: Arc<dyn Clock>,
     /// The time after which the queue delivers a job again if its lease is not renewed.
     pub(crate) ack_wait: Duration,
-    /// The domains that have accepted mail lately. Their jobs go before those for other domains.
-    pub(crate) proven_domains: Cache<Domain, ()>,
+    pub(crate) proven_domains: ProvenDomains,
     pub(crate) metrics: DeliveryMetrics,
     pub(crate) traces: Traces,
     /// Recent results, for operators.
@@ -113,7 +104,7 @@ impl Settler {
             return tracing::info!(job = %active.job.id, "job lease lost, leaving the job to redelivery");
         }
         if event.kind == EventKind::Delivered {
-            self.proven_domains.insert(active.job.destination().clone(), ());
+            self.proven_domains.record_delivery(active.job.destination());
         }
         self.metrics.settled(&active, event);
         trace::record(&self.traces, &active, event);
@@ -156,6 +147,8 @@ impl Settler {
         let mut final_ttl = Some(active.duplicate_risk().completion_ttl(lifetime));
         match self.history.mark_done(job, &completion.event, ttl).await {
             Ok(None) => {}
+            // The write was repeated.
+            Ok(Some(earlier)) if earlier == completion.event => {}
             Ok(Some(earlier)) => {
                 tracing::info!(%job, "job had ended before, keeping its first outcome");
                 completion.event = earlier.to_vec();
@@ -218,6 +211,8 @@ impl Settler {
 
     /// Puts the job on the waitlist for `cause`, at most until it expires. It was not attempted.
     pub(crate) async fn postpone(&self, active: ActiveJob, cause: WaitReason) {
+        let Job { tenant, recipient, .. } = &*active.job;
+        tracing::trace!(%tenant, domain = %recipient.domain(), %cause, "job postponed");
         let until = active.job.expires_at;
         self.put_back(active, cause, until).await;
     }

@@ -34,6 +34,7 @@ use self::session_count::{ConnectLimit, SessionState, Sessions};
 use self::source_choice::SourceChoice;
 use crate::config::Transport;
 use crate::job::ActiveJob;
+use crate::limiter::Limiter;
 use crate::sources::pools::{ActivePool, Placement};
 
 /// The fixed cost of a message, in bytes. Tenants get equal shares of a site by the sum of this and the sizes.
@@ -85,7 +86,8 @@ struct State {
 impl State {
     /// Whether the site counts as proven among the sites of its provider.
     fn has_priority(&self) -> bool {
-        self.is_proven && self.blocking_domains.is_empty()
+        let has_priority_job = || self.waiting.firsts().any(|(_, it)| it.active.has_priority());
+        (self.is_proven || has_priority_job()) && self.blocking_domains.is_empty()
     }
 
     /// A job's flow, cost and entry in the queue.
@@ -133,13 +135,14 @@ impl Site {
         sources: Vec<SiteSource>,
         transport: Transport,
         large: usize,
+        limiter: &Limiter,
     ) -> Self {
         let Placement { route, pool, .. } = placement;
         let choice = SourceChoice::new(
             sources.iter().map(|one| (one.weight, one.limits().messages_per_connection())),
         );
         Self {
-            causes: Causes::of(route.site(), &sources, transport),
+            causes: Causes::of(&route, &sources, transport, limiter),
             large,
             route,
             pool,
@@ -166,7 +169,7 @@ impl Site {
     pub(crate) fn push_back(&self, active: ActiveJob) {
         let class = active.job.class;
         let mut state = self.lock();
-        state.is_proven |= active.is_proven;
+        state.is_proven |= active.has_proven_domain();
         let (flow, cost, queued) = state.entry(active);
         let next = state.next_flow();
         state.waiting.push(flow, cost, queued);

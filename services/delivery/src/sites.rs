@@ -204,7 +204,7 @@ impl Sites {
         };
         let sources = placement.pool.members.iter().map(source).collect();
         self.metrics().expect_mail_for(provider);
-        Site::new(placement, sources, transport, self.window / LARGE_PART)
+        Site::new(placement, sources, transport, self.window / LARGE_PART, self.limiter())
     }
 
     fn try_add_session(&self, site: &Site) -> bool {

@@ -61,15 +61,16 @@ impl Window {
     /// A window that holds about `jobs` jobs and `bytes` bytes. Each pull can exceed it by one
     /// message.
     pub(crate) fn new(jobs: usize, bytes: u64) -> Arc<Self> {
+        let min_job_size = (bytes / jobs as u64).max(1);
         let state = State {
             used: 0,
             new_jobs: HashMap::new(),
             stalled: HashMap::new(),
-            buffers: Buffers::new(bytes),
+            buffers: Buffers::new(bytes, min_job_size),
         };
         Arc::new(Self {
             size: bytes,
-            min_job_size: (bytes / jobs as u64).max(1),
+            min_job_size,
             admission: FairSemaphore::new(bytes / ADMITTED_PART),
             state: Mutex::new(state),
             changed: Notify::new(),
@@ -86,6 +87,7 @@ impl Window {
     pub(crate) fn measure(&self) {
         let mut state = self.state.lock();
         state.buffers.measure();
+        tracing::trace!(used = state.used, stalled = ?state.stalled, buffers = ?state.buffers, "window measured");
         state.stalled.retain(|_, bytes| *bytes > 0);
         drop(state);
         self.changed.notify_waiters();
@@ -140,8 +142,14 @@ impl Window {
     pub(crate) fn demand(&self, key: &BufferKey) -> PromotionRequest {
         let buffers = &mut self.state.lock().buffers;
         let bytes = buffers.wanted(key).max(1);
+        // Splitting a batch costs a write, and jobs that wait only for admission soon leave.
+        let max_bytes = if buffers::ends_with_admission(key.cause) && !buffers.are_overfull() {
+            u64::MAX
+        } else {
+            buffers.limit(key).saturating_sub(buffers.get(key).held())
+        };
         buffers.expect(key, 0, bytes);
-        PromotionRequest { cause: key.cause, bytes, min_job_bytes: self.min_job_size }
+        PromotionRequest { cause: key.cause, bytes, max_bytes, min_job_bytes: self.min_job_size }
     }
 
     /// Corrects the reservation from the `demanded` bytes to the `promoted` bytes.

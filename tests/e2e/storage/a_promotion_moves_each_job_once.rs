@@ -47,11 +47,21 @@ async fn a_promotion_moves_each_job_once() -> anyhow::Result<()> {
     let [due @ .., own, other] = &listed[..] else {
         anyhow::bail!("{listed:?}");
     };
-    let demand = |bytes| PromotionRequest { cause: WaitReason::Dns, bytes, min_job_bytes: 100 };
+    let demand = |bytes| PromotionRequest {
+        cause: WaitReason::Dns,
+        bytes,
+        max_bytes: bytes,
+        min_job_bytes: 100,
+    };
     let worker = async |waitlist: &queue::Waitlist| {
         let mut reader = WaitlistReader::new(waitlist.clone());
-        while !waitlists.promote(&mut reader, demand(10_000)).await?.is_finished {}
-        anyhow::Ok(())
+        loop {
+            let promoted = waitlists.promote(&mut reader, demand(2500)).await?;
+            assert!(promoted.bytes <= 2500, "a larger batch is split");
+            if promoted.is_finished {
+                return anyhow::Ok(());
+            }
+        }
     };
     try_join_all(due.iter().map(worker)).await?;
     let promoted = waitlists.promote(&mut WaitlistReader::new(own.clone()), demand(1)).await?;

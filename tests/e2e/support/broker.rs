@@ -50,7 +50,12 @@ pub(crate) async fn pull(puller: &Puller, messages: usize) -> anyhow::Result<Vec
 
 /// Promotes the jobs of all waitlists that are listed now, as a worker with a large window would.
 pub(crate) async fn promote_all(waitlists: &mut Waitlists) -> anyhow::Result<()> {
-    let demand = PromotionRequest { cause: WaitReason::Time, bytes: 100, min_job_bytes: 1 };
+    let demand = PromotionRequest {
+        cause: WaitReason::Time,
+        bytes: 100,
+        max_bytes: u64::MAX,
+        min_job_bytes: 1,
+    };
     for mut reader in waitlists.list().await?.into_iter().map(WaitlistReader::new) {
         while !waitlists.promote(&mut reader, demand).await?.is_finished {}
     }

@@ -38,6 +38,9 @@ use crate::window::{PATIENCE, Window, WindowPermit};
 /// The delay before an unreadable job is redelivered. A newer build may be able to read it.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(60);
 
+/// While a tenant has a backlog for DNS, its jobs for unproven domains join it after this time. Most name servers that
+/// work have answered by then.
+const PROMPT_LOOKUP: Duration = Duration::from_millis(300);
 /// The delay of a job whose pool this worker does not know.
 const UNKNOWN_POOL_DELAY: Duration = Duration::from_secs(10);
 /// The delay of a job whose domain's MTA-STS policy is being fetched.
@@ -152,14 +155,14 @@ impl Intake {
 
     /// Routes the job, unless DNS takes long and the window has no room for more such jobs.
     async fn route_in_time(&self, active: &ActiveJob) -> Next {
-        let ActiveJob { job, window_permit, is_proven, .. } = active;
+        let ActiveJob { job, window_permit, .. } = active;
         let mut routing = std::pin::pin!(routing::on_behalf_of(active.flow(), self.route(active)));
         if let Some(next) = routing.as_mut().now_or_never() {
             return next;
         }
         let is_in_line = window_permit.cause() == Some(WaitReason::Dns)
-            || !is_proven && window_permit.has_backlog(&job.tenant, WaitReason::Dns);
-        let mut patience = if is_in_line { Duration::ZERO } else { PATIENCE };
+            || !active.has_priority() && window_permit.has_backlog(&job.tenant, WaitReason::Dns);
+        let mut patience = if is_in_line { PROMPT_LOOKUP } else { PATIENCE };
         loop {
             match tokio::time::timeout(patience, &mut routing).await {
                 Ok(next) => return next,
@@ -248,7 +251,7 @@ impl Intake {
     async fn read(&self, pulled: Pulled, window_permit: WindowPermit) -> Option<ActiveJob> {
         let connected = *self.connections.borrow();
         let initial_risk = DuplicateRisk::of(&pulled, connected + MAX_CLOCK_SKEW);
-        let Pulled { payload, stored_at, lease, .. } = pulled;
+        let Pulled { payload, stored_at, lease, stage, .. } = pulled;
         let job = match api::decode_job(payload) {
             Ok(job) => Job { postponed_for: None, ..job },
             Err(error) => {
@@ -263,7 +266,7 @@ impl Intake {
             return None;
         };
         Some(ActiveJob {
-            is_proven: self.settler.proven_domains.get(job.destination()).is_some(),
+            priority: self.settler.proven_domains.priority(&job, stage),
             job: Box::new(job),
             lease,
             in_progress,

@@ -125,7 +125,7 @@ impl Block<'_> {
             Some(Witness::mailbox(&active.job.recipient))
         } else {
             let customer = routing::registered_domain(active.job.destination());
-            active.is_proven.then(|| Witness::customer(customer))
+            active.has_proven_domain().then(|| Witness::customer(customer))
         }
     }
 

@@ -5,9 +5,8 @@
 //! and those without room there return to the queue without an attempt. A site is not slow while its jobs wait because the
 //! worker is short of CPU: moving them would only add work (ADR 56).
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-
 use queue::{Tag, WaitReason};
+use routing::Route;
 use tokio::time::Instant;
 
 use super::claim::SiteSource;
@@ -15,10 +14,8 @@ use super::worker_waits::Bottleneck;
 use super::{Site, State};
 use crate::config::Transport;
 use crate::job::ActiveJob;
+use crate::limiter::Limiter;
 use crate::window::PATIENCE;
-
-/// The number of values of [`Causes::provider_bucket`].
-const PROVIDER_BUCKETS: u64 = 256;
 
 /// The waitlist causes for a site's jobs, from the narrowest destination to the widest.
 ///
@@ -28,24 +25,38 @@ pub(super) struct Causes {
     site: WaitReason,
     /// For unproven domains, and for proven ones: anybody can make up domains with the MX hosts of a provider.
     provider: [WaitReason; 2],
-    /// For jobs behind stalled sessions, which all need a buffer. Providers share these by a hash (stochastic fair
-    /// queuing), so a provider that hangs fills only one of them.
-    provider_bucket: WaitReason,
+    /// Whether the provider is built in or configured. There are few of those, and any number of others.
+    is_provider_known: bool,
     pool: WaitReason,
 }
 
 impl Causes {
-    pub(super) fn of(site: &routing::Site, sources: &[SiteSource], transport: Transport) -> Self {
+    pub(super) fn of(
+        route: &Route,
+        sources: &[SiteSource],
+        transport: Transport,
+        limiter: &Limiter,
+    ) -> Self {
+        let site = route.site();
         let paths: Vec<_> = sources.iter().map(|one| &one.path).collect();
         let names: Vec<_> = sources.iter().map(|one| one.active_source.name()).collect();
         let provider =
             |is_proven| WaitReason::Destination(Tag::of(&("provider", &paths, is_proven)));
-        let bucket = BuildHasherDefault::<DefaultHasher>::new().hash_one(&paths) % PROVIDER_BUCKETS;
         Self {
             site: WaitReason::Destination(Tag::of(&("site", site.as_str(), transport, &paths))),
             provider: [false, true].map(provider),
-            provider_bucket: WaitReason::Destination(Tag::of(&("bucket", bucket))),
+            is_provider_known: limiter.knows(route.provider()),
             pool: WaitReason::Destination(Tag::of(&("pool", names))),
+        }
+    }
+
+    /// The buffer of a job that would wait for `cause`, and has no admission. Small sites of unknown providers share
+    /// one: thousands of them may be dead.
+    fn without_admission(&self, cause: WaitReason) -> WaitReason {
+        if self.provider.contains(&cause) && !self.is_provider_known {
+            WaitReason::Destination(Tag::of(&"untried"))
+        } else {
+            cause
         }
     }
 }
@@ -80,15 +91,17 @@ impl Site {
             window_permit.release_admission();
             return None;
         }
-        let refusal =
-            if window_permit.has_backlog(&job.tenant, cause) || window_permit.is_behind_stalled() {
-                (!window_permit.wait_for(&job.tenant, cause)).then_some(cause)
-            } else {
-                window_permit.proceed();
-                None
-            };
-        state.turned_away += usize::from(refusal.is_some());
-        refusal
+        let cause = if window_permit.has_backlog(&job.tenant, cause) {
+            cause
+        } else if window_permit.is_behind_failing() {
+            if state.is_proven { cause } else { self.causes.without_admission(cause) }
+        } else {
+            window_permit.proceed();
+            return None;
+        };
+        let fits = window_permit.wait_for(&job.tenant, cause);
+        state.turned_away += usize::from(!fits);
+        (!fits).then_some(cause)
     }
 
     /// Measures the site. If it is slow, removes the jobs that have no room in their buffers, each with the cause of its
@@ -143,8 +156,8 @@ impl Site {
     }
 
     fn cause(&self, active: &ActiveJob, condition: Condition) -> WaitReason {
-        let ActiveJob { job, window_permit, is_proven, .. } = active;
-        let Causes { site, provider, provider_bucket, pool } = self.causes;
+        let ActiveJob { job, window_permit, .. } = active;
+        let Causes { site, provider, pool, .. } = self.causes;
         if condition.is_large
             || window_permit.cause() == Some(site)
             || window_permit.has_backlog(&job.tenant, site)
@@ -153,11 +166,9 @@ impl Site {
         } else if condition.is_pool_down {
             pool
         } else if condition.is_unanswered {
-            if *is_proven { site } else { WaitReason::Connection }
-        } else if window_permit.is_behind_stalled() {
-            provider_bucket
+            if active.has_proven_domain() { site } else { WaitReason::Connection }
         } else {
-            provider[usize::from(*is_proven)]
+            provider[usize::from(active.has_priority())]
         }
     }
 }

@@ -36,6 +36,8 @@ pub(crate) struct Sessions {
     stalled_at: Option<Instant>,
     /// Sessions that have a slot, and no connection yet.
     connecting: u32,
+    /// For how many measurements in a row connections were being made, and none was open.
+    unanswered_seconds: u32,
     /// Sessions that have been connecting for a long time.
     slow_to_connect: u32,
     /// When a message was last delivered.
@@ -160,6 +162,8 @@ impl Sessions {
     /// What the connections have mostly waited for since the last call. Call it once a second.
     pub(super) fn measure_bottleneck(&mut self, now: Instant) -> Bottleneck {
         self.measured_count = self.count;
+        let is_unanswered = self.connected == 0 && self.connecting > 0;
+        self.unanswered_seconds = if is_unanswered { self.unanswered_seconds + 1 } else { 0 };
         self.bottleneck = self.worker_waits.measure(self.connected, now);
         self.bottleneck
     }
@@ -169,9 +173,9 @@ impl Sessions {
         self.bottleneck
     }
 
-    /// Whether connections are being made, and none is open.
+    /// Whether connections were being made, and none was open, at the last two measurements.
     pub(super) fn are_only_connecting(&self) -> bool {
-        self.connected == 0 && self.connecting > 0
+        self.unanswered_seconds > 1
     }
 
     /// Records a failed connect. If other sessions are connected, the site is still reachable, and

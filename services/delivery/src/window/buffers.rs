@@ -28,6 +28,7 @@ pub(crate) struct BufferKey {
 #[derive(Debug)]
 pub(super) struct Buffers {
     window: u64,
+    min_job_size: u64,
     /// The bytes of jobs that are kept queued for admission, for one stream or one buffer.
     pub(super) in_line: u64,
     by_key: HashMap<BufferKey, Buffer>,
@@ -78,17 +79,30 @@ pub(super) fn ends_with_admission(cause: WaitReason) -> bool {
 }
 
 impl Buffers {
-    pub(super) fn new(window: u64) -> Self {
+    pub(super) fn new(window: u64, min_job_size: u64) -> Self {
         let in_line = window / IN_LINE_PART;
-        Self { window, in_line, by_key: HashMap::new(), used: 0, by_tenant: HashMap::new() }
+        Self {
+            window,
+            min_job_size,
+            in_line,
+            by_key: HashMap::new(),
+            used: 0,
+            by_tenant: HashMap::new(),
+        }
     }
 
     pub(super) fn get(&self, key: &BufferKey) -> Buffer {
-        self.by_key.get(key).copied().unwrap_or_default()
+        self.by_key.get(key).copied().unwrap_or(self.empty())
     }
 
     pub(super) fn get_mut(&mut self, key: &BufferKey) -> &mut Buffer {
-        self.by_key.entry(key.clone()).or_default()
+        let empty = self.empty();
+        self.by_key.entry(key.clone()).or_insert(empty)
+    }
+
+    /// A new buffer. Until its jobs have stood still, it is assumed to drain one a second.
+    fn empty(&self) -> Buffer {
+        Buffer { rate: self.min_job_size, ..Buffer::default() }
     }
 
     pub(super) fn add(&mut self, key: &BufferKey, size: u64) {
@@ -127,22 +141,28 @@ impl Buffers {
     ///
     /// Buffers use a dynamic threshold (Choudhury and Hahne, 1998): a tenant holds at most twice
     /// the remaining free space, and each of its buffers at most what the tenant has left. With
-    /// jobs that will leave within seconds, the tenant may hold three times the free space. So
-    /// there is always space for another tenant or cause.
+    /// jobs that will leave within seconds, the tenant may hold three times the free space, and
+    /// with those next in line for admission four times. So there is always space for another
+    /// tenant, and mail that stands still cannot crowd out mail that moves.
     pub(super) fn limit(&self, key: &BufferKey) -> u64 {
         let buffer = self.get(key);
         let free = (self.window / BUFFERED_PART).saturating_sub(self.used - buffer.held());
         let of_tenant =
             self.by_tenant.get(&key.tenant).copied().unwrap_or_default() - buffer.held();
-        let threshold = (2 * free).saturating_sub(of_tenant) / 4;
-        let moving = ((3 * free).saturating_sub(of_tenant) / 4).min(2 * SECONDS * buffer.rate);
-        match key.cause {
-            cause if ends_with_admission(cause) => threshold.min(2 * self.in_line),
+        let threshold = |multiple: u64| (multiple * free).saturating_sub(of_tenant) / 4;
+        let limit = match key.cause {
+            cause if ends_with_admission(cause) => {
+                threshold(4).min(3 * free / 4).min(self.min_job_size.max(2 * self.in_line))
+            }
             // Each of these jobs waits for its own timeout, so holding more of them drains the
             // backlog faster.
-            WaitReason::Dns | WaitReason::Connection => threshold.max(moving),
-            _ => threshold.min(2 * self.window / STILL_PART).max(moving),
-        }
+            WaitReason::Dns | WaitReason::Connection => threshold(2),
+            _ => {
+                let still = threshold(2).min(2 * self.window / STILL_PART);
+                still.max(threshold(3).min(2 * SECONDS * buffer.rate))
+            }
+        };
+        limit - limit % self.min_job_size
     }
 
     /// How many bytes to promote for the buffer `key`. Also marks it as having a backlog.
@@ -167,7 +187,10 @@ impl Buffers {
     /// Updates the drain rates. Call it once a second.
     pub(super) fn measure(&mut self) {
         self.by_key.retain(|_, buffer| {
-            buffer.rate = std::mem::take(&mut buffer.left).max(buffer.rate * 3 / 4);
+            // An empty buffer says nothing about its destination.
+            if buffer.level + buffer.left > 0 {
+                buffer.rate = std::mem::take(&mut buffer.left).max(buffer.rate * 3 / 4);
+            }
             // Jobs that have not come within a second went to another worker of the same lane.
             buffer.coming = buffer.coming.min(std::mem::take(&mut buffer.promoted).max(0));
             buffer.backlog = buffer.backlog.saturating_sub(1);

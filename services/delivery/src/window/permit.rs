@@ -70,7 +70,7 @@ impl WindowPermit {
 
     /// Waits for admission as a job of `flow` that has been ready for `age`. An error gives the
     /// cause of the waitlist that the job must go to instead, because it would hold up the jobs
-    /// behind it. A job that [is behind stalled sessions](Self::is_behind_stalled) goes on without an admission.
+    /// behind it. A job that [is behind failing ones](Self::is_behind_failing) goes on without an admission.
     pub(crate) async fn admit(
         &self,
         flow: Flow,
@@ -86,7 +86,7 @@ impl WindowPermit {
             return Err(cause);
         }
         let mut patience =
-            if self.is_behind_stalled() { Duration::ZERO } else { PATIENCE.saturating_sub(age) };
+            if self.is_behind_failing() { Duration::ZERO } else { PATIENCE.saturating_sub(age) };
         let permit = loop {
             if let Ok(permit) = timeout(patience, &mut admission).await {
                 break permit;
@@ -94,10 +94,10 @@ impl WindowPermit {
             if !self.wait_for(tenant, cause) {
                 return Err(if cause.is_timed() { WaitReason::Turn } else { cause });
             }
-            if self.is_behind_stalled() {
+            if self.is_behind_failing() {
                 return Ok(());
             }
-            patience = PATIENCE;
+            patience = PATIENCE / 5;
         };
         *self.admission.lock() = Some(permit);
         if ends_with_admission(cause) {
@@ -119,9 +119,19 @@ impl WindowPermit {
         self.window.state.lock().buffers.get(&self.key(tenant, cause)).has_backlog()
     }
 
+    /// Whether the job's domain is unproven, and its tenant's jobs for dead or stalled hosts keep it from an admission.
+    /// It then goes to its site without one, so that it does not hold up the jobs behind it.
+    pub(crate) fn is_behind_failing(&self) -> bool {
+        let Some(Flow { tenant: Some(tenant), is_proven: false, .. }) = self.flow.get() else {
+            return false;
+        };
+        let is_admitted = self.admission.lock().is_some();
+        self.is_behind_stalled() || !is_admitted && self.has_backlog(tenant, WaitReason::Connection)
+    }
+
     /// Whether the job's domain is unproven, and stalled sessions of its tenant hold a large part of the admissions. They
     /// can keep them for minutes. So the job gets none, and counts against a buffer while it is routed and sent.
-    pub(crate) fn is_behind_stalled(&self) -> bool {
+    pub(super) fn is_behind_stalled(&self) -> bool {
         let Some(Flow { class, tenant: Some(tenant), is_proven: false }) = self.flow.get() else {
             return false;
         };
@@ -140,6 +150,10 @@ impl WindowPermit {
         let limit = state.buffers.limit(&key);
         let buffer = state.buffers.get(&key);
         let fits = match &*place {
+            // It is next in line. Postponing it would only promote another job.
+            PermitState::Buffer(own) if *own == key && ends_with_admission(cause) => {
+                !state.buffers.are_overfull() || buffer.level - self.size < limit
+            }
             PermitState::Buffer(own) if *own == key => buffer.level - self.size < limit,
             // A job that has not waited yet gets in line behind a backlog, unless that has nearly ended.
             PermitState::New | PermitState::Moving if buffer.has_backlog() => {
@@ -152,9 +166,8 @@ impl WindowPermit {
         } else {
             state.buffers.get_mut(&key).record_backlog();
         }
-        let has_left = !matches!(&*place, PermitState::Buffer(own) if *own == key);
         let next = if fits { PermitState::Buffer(key) } else { PermitState::Moving };
-        self.leave(&std::mem::replace(&mut *place, next), has_left, &mut state);
+        self.leave(&std::mem::replace(&mut *place, next), &mut state);
         drop((state, place));
         if fits {
             self.release_admission();
@@ -178,7 +191,7 @@ impl WindowPermit {
             *state.stalled.entry((self.class, tenant.clone())).or_default() += self.size;
             PermitState::Stalled(tenant.clone())
         };
-        self.leave(&std::mem::replace(&mut *place, next), true, &mut state);
+        self.leave(&std::mem::replace(&mut *place, next), &mut state);
         drop((state, place));
         if fits {
             self.release_admission();
@@ -206,17 +219,20 @@ impl WindowPermit {
         }
     }
 
+    /// Ends the job's wait. Unlike a move to another buffer, this counts towards its buffer's drain rate.
     fn leave_place(&self) {
         let mut place = self.place.lock();
         if *place != PermitState::Moving {
             let before = std::mem::replace(&mut *place, PermitState::Moving);
-            self.leave(&before, true, &mut self.window.state.lock());
+            let mut state = self.window.state.lock();
+            if let PermitState::Buffer(key) = &before {
+                state.buffers.get_mut(key).left += self.size;
+            }
+            self.leave(&before, &mut state);
         }
     }
 
-    /// Frees `place`. The job counts towards the buffer's drain rate only if it `has_left`, that
-    /// is, its wait is over.
-    fn leave(&self, place: &PermitState, has_left: bool, state: &mut State) {
+    fn leave(&self, place: &PermitState, state: &mut State) {
         match place {
             PermitState::Moving => return,
             PermitState::New => {
@@ -225,10 +241,7 @@ impl WindowPermit {
             PermitState::Stalled(tenant) => {
                 *state.stalled.entry((self.class, tenant.clone())).or_default() -= self.size;
             }
-            PermitState::Buffer(key) => {
-                state.buffers.remove(key, self.size);
-                state.buffers.get_mut(key).left += if has_left { self.size } else { 0 };
-            }
+            PermitState::Buffer(key) => state.buffers.remove(key, self.size),
         }
         self.window.changed.notify_waiters();
     }

@@ -108,7 +108,12 @@ impl Client {
         }
         let [waitlist] = self.waitlists.list().await?.try_into().unwrap();
         let [mut one, mut other] = [waitlist.clone(), waitlist].map(WaitlistReader::new);
-        let demand = |bytes| PromotionRequest { cause: WaitReason::Dns, bytes, min_job_bytes: 1 };
+        let demand = |bytes| PromotionRequest {
+            cause: WaitReason::Dns,
+            bytes,
+            max_bytes: u64::MAX,
+            min_job_bytes: 1,
+        };
         assert_eq!(self.waitlists.promote(&mut one, demand(1)).await?.bytes, 1);
         let (by_one, by_other) = tokio::try_join!(
             self.waitlists.promote(&mut one, demand(9)),
@@ -130,7 +135,12 @@ impl Client {
         let is_chosen = async |job: queue::Review| job.notes.contains(&job.payload);
         self.waitlists.review(&self.tenant, &requests, is_chosen).await?;
         let [woken] = self.waitlists.list().await?.try_into().unwrap();
-        let demand = PromotionRequest { cause: WaitReason::Time, bytes: 9, min_job_bytes: 1 };
+        let demand = PromotionRequest {
+            cause: WaitReason::Time,
+            bytes: 9,
+            max_bytes: u64::MAX,
+            min_job_bytes: 1,
+        };
         self.waitlists.promote(&mut WaitlistReader::new(woken), demand).await?;
         assert_eq!(self.settle_promoted(1, WaitReason::Time).await?, ["c"]);
         for (id, name) in jobs.into_iter().zip(names) {

@@ -77,6 +77,8 @@ fn passes_in_child(kernel: &Path, seed: u64) -> bool {
         .args(["--exact", "the_scheduler_keeps_its_promises_in_any_world"])
         .args(["--test-threads=1", "--nocapture"])
         .env("LD_PRELOAD", kernel)
+        // A fifth of the time is in malloc otherwise.
+        .env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=65535:glibc.malloc.top_pad=67108864")
         .env("SIMULATION_SEED", seed.to_string())
         .output()
         .unwrap();

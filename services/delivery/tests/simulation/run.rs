@@ -29,8 +29,8 @@ const DNS: &str = "127.0.0.1:53";
 const BODY: &[u8] = b"From: shop@sender.test\r\nSubject: Hello\r\n\r\nHello\r\n";
 /// As in ingest: the most jobs of one call that are being stored.
 const STORED_AT_ONCE: usize = 256;
-/// A world ends when its queue is empty, or after this time.
-const LONGEST: Duration = Duration::from_secs(900);
+/// A world ends when its queue is empty, or when all its mail should have expired.
+const LONGEST: Duration = Duration::from_secs(3800);
 
 /// What has happened in a world. Times count from its start.
 #[derive(Debug)]
@@ -278,9 +278,10 @@ fn job(
     let needs_name = matches!(campaign.start, Start::Resumed(_) | Start::Retried(_))
         || behaviour == Behaviour::Blocks(Block::Campaign);
     let name = if needs_name { number.to_string() } else { String::new() };
+    let message_id = MessageId::fresh();
     Ok(Job {
-        id: JobId::fresh(),
-        message_id: MessageId::fresh(),
+        id: if campaign.messages == 1 { message_id.first_job_id() } else { JobId::fresh() },
+        message_id,
         tenant: format!("tenant{}", campaign.tenant).parse()?,
         class: campaign.class,
         sender: Some("shop@sender.test".parse()?),

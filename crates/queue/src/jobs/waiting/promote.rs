@@ -33,6 +33,8 @@ pub struct PromotionRequest {
     /// The total size to promote. The result can exceed it, because jobs that share a message are
     /// promoted together.
     pub bytes: u64,
+    /// The size that the result must not exceed, unless it is one job. A larger batch is split.
+    pub max_bytes: u64,
     /// Smaller jobs count as this size.
     pub min_job_bytes: u64,
 }
@@ -57,16 +59,35 @@ impl WaitlistReader {
         &self.waitlist
     }
 
-    /// The shortest run of next entries that satisfies `demand`. No message appears twice.
+    /// The next entries, until `demand` is satisfied or the next would not fit. No message appears twice.
     fn next(&self, demand: PromotionRequest) -> Vec<&TicketEntry> {
         let mut subjects = BTreeSet::new();
         let mut bytes = 0;
         let next = self.listed.iter().take(MAX_MESSAGES).take_while(|listed| {
             let is_needed = bytes < demand.bytes && subjects.insert(&listed.subject);
             bytes += demand.size_of(listed);
-            is_needed
+            is_needed && (bytes <= demand.max_bytes || subjects.len() == 1)
         });
         next.collect()
+    }
+
+    /// Splits the next entry if it is too large for `demand`. The worker would only postpone the excess again.
+    fn split_next(&mut self, demand: PromotionRequest) {
+        let Some(next) = self.listed.front_mut() else {
+            return;
+        };
+        let jobs = next.jobs.len() as u64;
+        let fitting = (jobs.saturating_mul(demand.max_bytes) / demand.size_of(next).max(1)).max(1);
+        if fitting < jobs {
+            let first = TicketEntry {
+                subject: next.subject.clone(),
+                jobs: next.jobs.drain(..fitting as usize).collect(),
+                bytes: (u64::from(next.bytes) * fitting / jobs) as u32,
+                sequence: next.sequence,
+            };
+            next.bytes -= first.bytes;
+            self.listed.push_front(first);
+        }
     }
 }
 
@@ -87,6 +108,7 @@ impl Waitlists {
         if reader.listed.is_empty() {
             self.turn_page(reader).await?;
         }
+        reader.split_next(demand);
         let next = reader.next(demand);
         let moved = self.promote_all(&next, demand.cause).await?;
         let bytes = moved.into_iter().map(|listed| demand.size_of(listed)).sum();
