@@ -108,7 +108,7 @@ async fn a_killed_proxy_loses_nothing_and_returns() -> anyhow::Result<()> {
     // A message is sent again only if the kill took the reply to it: once for each connection.
     assert!(
         reconciled.duplicates.len() <= 20
-            && reconciled.duplicates.iter().all(|one| one.follows_cuts)
+            && reconciled.duplicates.iter().all(|one| one.follows_cuts())
     );
 
     let microsocks = start_microsocks(&cluster, first_at, first).await?;

@@ -2,15 +2,19 @@
 
 pub(crate) mod arrivals;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use api::v1::{Event, EventKind, SubmitResponse};
 use futures_util::{Stream, StreamExt as _};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use mailsim::ledger::{Entry, Outcome};
 use tonic::Status;
+
+/// The maximum time from a final dot to its completion record.
+const COMPLETION_WRITTEN: SignedDuration = SignedDuration::from_secs(8);
 
 /// The record of one job.
 #[derive(Debug, Default)]
@@ -50,9 +54,27 @@ pub struct Duplicate {
     pub recipient: String,
     /// When each copy was accepted, in order.
     pub taken_at: Vec<Timestamp>,
+    /// For each copy but the last, when its session delivered another message, if it did.
+    next_at: Vec<Option<Timestamp>>,
+}
+
+impl Duplicate {
     /// Whether each copy but the last was the final message of its session, which may have been cut
     /// after it.
-    pub follows_cuts: bool,
+    pub fn follows_cuts(&self) -> bool {
+        self.next_at.iter().all(Option::is_none)
+    }
+
+    /// Whether each copy but the last was its session's last message before one of a worker's `outages`. Only that message
+    /// can lack its completion record. The session of a frozen worker may go on afterwards.
+    pub fn follows_outages(&self, outages: &[Range<Timestamp>]) -> bool {
+        std::iter::zip(&self.taken_at, &self.next_at).all(|(taken_at, next_at)| {
+            outages.iter().any(|outage| {
+                outage.start.duration_since(*taken_at).abs() < COMPLETION_WRITTEN
+                    && next_at.is_none_or(|next_at| next_at >= outage.end)
+            })
+        })
+    }
 }
 
 /// One copy of a message in a mailbox.
@@ -61,8 +83,8 @@ struct Copy {
     message: String,
     recipient: String,
     taken_at: Timestamp,
-    /// Whether its session took no message after it.
-    is_last: bool,
+    /// When its session delivered another message, if it did.
+    next_at: Option<Timestamp>,
 }
 
 /// The result of comparing the records with the ledger.
@@ -210,7 +232,7 @@ impl Reconciled {
             self.duplicates.push(Duplicate {
                 recipient: recipient.clone(),
                 taken_at: copies.iter().map(|copy| copy.taken_at).collect(),
-                follows_cuts: earlier.iter().all(|copy| copy.is_last),
+                next_at: earlier.iter().map(|copy| copy.next_at).collect(),
             });
         }
     }
@@ -219,20 +241,20 @@ impl Reconciled {
 /// Every accepted copy, in the order of messages, recipients and times.
 fn copies(ledger: Vec<Entry>) -> Vec<Copy> {
     let mut copies = Vec::new();
-    let mut sessions = HashSet::new();
-    // Backwards, so that the first entry seen of a session is its last.
+    let mut sessions = HashMap::new();
+    // Backwards, so that the next entry of each session is known.
     for entry in ledger.into_iter().rev() {
         // A refused envelope proves nothing: it is pipelined after the final dot, and the session
         // may be cut there.
         if entry.outcome == Outcome::Accepted {
-            let is_last = sessions.insert(entry.session);
+            let next_at = sessions.insert(entry.session, entry.time);
             // Postrider's Message-ID is <message id@sender's domain>, with ".N" after the id in a personalized copy.
             let id = entry.message_id.unwrap_or_default();
             copies.push(Copy {
                 message: id.split(['@', '.']).next().unwrap_or_default().to_owned(),
                 recipient: entry.recipient,
                 taken_at: entry.time,
-                is_last,
+                next_at,
             });
         }
     }
@@ -334,11 +356,26 @@ mod tests {
         let cut = vec![taken("two", "A"), taken("one", "A"), taken("one", "B")];
         let duplicates = books.reconcile(cut).duplicates;
         assert_eq!(duplicates.len(), 1);
-        assert!(duplicates[0].follows_cuts);
+        assert!(duplicates[0].follows_cuts());
         let went_on = vec![taken("one", "A"), taken("two", "A"), taken("one", "B")];
         let duplicates = books.reconcile(went_on).duplicates;
         assert_eq!(duplicates.len(), 1);
-        assert!(!duplicates[0].follows_cuts);
+        assert!(!duplicates[0].follows_cuts());
+    }
+
+    #[test]
+    fn an_outage_explains_only_the_last_message_before_it() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let is_explained = |first, next| {
+            let ledger = [("one", "A", first), ("two", "A", next), ("one", "B", 110)];
+            let ledger =
+                ledger.map(|(id, session, time)| Entry { time: at(time), ..taken(id, session) });
+            let duplicates = books(&["one", "two"]).reconcile(ledger.into()).duplicates;
+            duplicates[0].follows_outages(&[at(10)..at(22), at(100)..at(112)])
+        };
+        assert!(is_explained(99, 113));
+        assert!(!is_explained(98, 99), "its completion record was written");
+        assert!(!is_explained(50, 113), "it was sent long before");
     }
 
     #[test]

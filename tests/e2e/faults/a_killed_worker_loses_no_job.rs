@@ -94,7 +94,7 @@ fn is_excusable(duplicate: &Duplicate, killed: &[Timestamp], went_without_redis:
         since.any(|since| since.abs() < COMPLETION_WRITTEN)
     };
     let cut = duplicate.taken_at.split_last();
-    (duplicate.follows_cuts || went_without_redis)
+    (duplicate.follows_cuts() || went_without_redis)
         && cut.is_some_and(|(_, cut)| cut.iter().all(is_cut))
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use api::v1::{JobState, SearchRequest, StatisticsRequest, SubmitRequest};
 use mailsim::ledger::Outcome;
+use model::{Clock as _, SystemClock, Timestamp};
 use postrider::local::Service;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
@@ -102,7 +103,7 @@ async fn records_equal_the_ledger_under_fire() -> anyhow::Result<()> {
     let mut books = Books::default();
     let mut posted = Outcomes::default();
     let sending = submit_under_fire(&mut cluster, &routes, &apis, count, &mut books);
-    tokio::try_join!(sending, receive(&receiver, count, &mut posted))?;
+    let (outages, ()) = tokio::try_join!(sending, receive(&receiver, count, &mut posted))?;
     read_stubbornly(&mut books, count, &apis[1]).await?;
     drained(cluster.nats_url()?).await?;
 
@@ -119,11 +120,12 @@ async fn records_equal_the_ledger_under_fire() -> anyhow::Result<()> {
     println!("{:?}, {} twice", reconciled.endings, reconciled.duplicates.len());
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
     assert_eq!(truth.delivered.len() + truth.bounced.len(), count);
-    // A small run is too short for a share. Each duplicate must follow a cut session.
-    let is_explained = reconciled.duplicates.iter().all(|duplicate| duplicate.follows_cuts);
+    // A small run is too short for a share. Each duplicate must follow the death or the freeze of a worker.
+    let unexplained =
+        Vec::from_iter(reconciled.duplicates.iter().filter(|it| !it.follows_outages(&outages)));
     ensure!(
-        sized(is_explained, reconciled.duplicates.len() * 1000 <= count),
-        "too many arrived twice"
+        sized(unexplained.is_empty(), reconciled.duplicates.len() * 1000 <= count),
+        "too many arrived twice; {outages:?} do not explain {unexplained:#?}"
     );
     ensure!(posted == truth, "the webhook differs from the ledger");
     compare_the_log(&apis[1], &truth).await?;
@@ -132,14 +134,14 @@ async fn records_equal_the_ledger_under_fire() -> anyhow::Result<()> {
 }
 
 /// Causes the faults in a random order, and then the control. `POSTRIDER_SOAK_FAULTS` changes their number. Each strikes at a
-/// random moment of its own part of the messages, so that none meets an idle cluster.
+/// random moment of its own part of the messages, so that none meets an idle cluster. Returns when workers were dead or frozen.
 async fn submit_under_fire(
     cluster: &mut Cluster,
     routes: &Routes,
     apis: &[Api; 2],
     count: usize,
     books: &mut Books,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Vec<Range<Timestamp>>> {
     let drawn: usize = number("POSTRIDER_SOAK_FAULTS").unwrap_or(sized(3, 24));
     let parts = drawn + 1;
     let moments = moments(parts, count);
@@ -151,11 +153,12 @@ async fn submit_under_fire(
 
     let (answered, mut progress) = watch::channel(0_usize);
     let mut true_reports = 0;
+    let mut outages = Vec::new();
     for (part, (moment, fault)) in moments.into_iter().zip(faults).enumerate() {
         let striking = async {
             progress.wait_for(|answered| *answered >= moment).await?;
-            println!("{fault:?} after {moment}");
-            strike(cluster, routes, fault, &mut random).await
+            println!("{fault:?} after {moment}, at {}", SystemClock.now());
+            strike(cluster, routes, fault, &mut random, &mut outages).await
         };
         let numbers = part * count / parts..(part + 1) * count / parts;
         tokio::try_join!(submit(apis, numbers, books, &answered), striking)?;
@@ -165,7 +168,7 @@ async fn submit_under_fire(
         }
         ensure!(reports == true_reports, "a sound server was reported as damaged");
     }
-    Ok(())
+    Ok(outages)
 }
 
 /// Submits half of the messages with these `numbers` to each ingest.
@@ -204,6 +207,7 @@ async fn strike(
     routes: &Routes,
     fault: Fault,
     random: &mut StdRng,
+    outages: &mut Vec<Range<Timestamp>>,
 ) -> anyhow::Result<()> {
     let victim = leader(cluster).await?;
     match fault {
@@ -212,6 +216,7 @@ async fn strike(
             cluster.stack()?.start_ingest().await?;
         }
         Fault::KilledWorker => {
+            outages.push(SystemClock.now()..Timestamp::MAX);
             cluster.kill("worker-1").await?;
             cluster.start_service(&Service::new("worker-1", "delivery"))?;
         }
@@ -228,8 +233,10 @@ async fn strike(
             routes.restore();
         }
         Fault::PacketLoss => drop_packets(routes, StdRng::seed_from_u64(random.random())).await,
-        Fault::FrozenWorker => freeze(cluster, &["worker-2"], None).await?,
-        Fault::FrozenMachine => freeze(cluster, &["ingest-2", "worker-2"], Some(victim)).await?,
+        Fault::FrozenWorker => outages.push(freeze(cluster, &["worker-2"], None).await?),
+        Fault::FrozenMachine => {
+            outages.push(freeze(cluster, &["ingest-2", "worker-2"], Some(victim)).await?);
+        }
         Fault::EmptyServer => servers::replace(cluster, victim).await?,
         Fault::OldServer => servers::roll_back(cluster, victim).await?,
         Fault::DamagedServer(how) => {
@@ -278,19 +285,22 @@ fn times_logged(cluster: &Cluster, message: &str) -> anyhow::Result<usize> {
     Ok(logs.matches(message).count())
 }
 
-/// Stops `services` and a nats-server for an [`OUTAGE`].
+/// Stops `services` and a nats-server for an [`OUTAGE`], and returns when that was.
 async fn freeze(
     cluster: &mut Cluster,
     services: &[&str],
     server: Option<usize>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Range<Timestamp>> {
     let stack = &*cluster.stack()?;
     let services = services.iter().map(|name| stack.service(name));
     let server = server.map(|number| Ok(stack.nats()[number].child()));
     let processes: Vec<_> = services.chain(server).collect::<anyhow::Result<_>>()?;
     processes.iter().try_for_each(|process| process.signal(Signal::STOP))?;
+    let began = SystemClock.now();
     sleep(standstill(OUTAGE)).await;
-    processes.iter().try_for_each(|process| process.signal(Signal::CONT))
+    let outage = began..SystemClock.now();
+    processes.iter().try_for_each(|process| process.signal(Signal::CONT))?;
+    Ok(outage)
 }
 
 /// Takes the webhook's requests until they have an outcome for `count` recipients.
