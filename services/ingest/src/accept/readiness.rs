@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use access::refusal::{Reason, Refusal};
 use futures_util::future::join;
-use model::Class;
+use model::{Class, Tenant};
 use parking_lot::RwLock;
 use queue::{ClusterStatus, Publisher, Queue, SetupError};
 use records::problems::{self, kinds};
@@ -121,8 +121,9 @@ impl Readiness {
         Err(Refusal::new(Reason::QueueFull, problem).retry(CHECK_INTERVAL))
     }
 
-    /// Records that `bytes` are being stored, which can trigger an early storage check.
-    pub(crate) fn count(&self, bytes: usize) {
+    /// Records that `bytes` are being stored for `tenant`, which can trigger an early storage check.
+    pub(crate) fn count(&self, tenant: &Tenant, bytes: usize) {
+        self.large_tenants.add(tenant, bytes);
         self.growth.add(bytes as u64);
     }
 

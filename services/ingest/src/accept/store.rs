@@ -80,7 +80,7 @@ impl Acceptor {
         earlier: EarlierCall,
         copies: &Copies<'_>,
     ) -> Result<(), QueueError> {
-        self.readiness.count(size(job));
+        self.readiness.count(&job.tenant, size(job));
         match job.send_at {
             Some(at) => self.schedule(job, at, earlier, copies).await?,
             None => self.submit_job(job, recipients, earlier, copies).await?,

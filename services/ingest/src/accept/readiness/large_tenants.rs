@@ -1,7 +1,7 @@
 //! Keeps tenants with much queued mail from filling the shared storage (ADR 74).
 //!
-//! A tenant may use as much storage as is still free below the limit at which ingest rejects everybody's mail. So each
-//! tenant leaves room for the next one.
+//! A part of the storage is reserved, and divided equally among all tenants. The rest is shared, with a dynamic threshold:
+//! a tenant may use as much of it as is still free. So no number of tenants can take another's reservation.
 //!
 //! nats-server does not report usage per tenant, so a job counter estimates it, but only while the storage is
 //! filling up.
@@ -21,10 +21,14 @@ use tokio::time::Instant;
 use super::CHECK_INTERVAL;
 use crate::problems::{MAX_STORAGE_USAGE, MAX_USAGE_FOR_BULK};
 
-/// A tenant is large if its waiting mail takes this share of the storage. Smaller ones are not limited.
-const LARGE_SHARE: f64 = 0.01;
-/// The most storage that a tenant must leave free. Events may then still grow by a quarter of the storage.
-const MAX_RESERVE: f64 = 0.25;
+/// The part of the storage that is reserved. A tenant is not limited while its waiting mail fits into its reservation.
+const RESERVED: f64 = 0.05;
+/// The usage at which the shared part ends. The reserved part follows, so that it also takes bulk mail.
+const SHARED: f64 = MAX_USAGE_FOR_BULK - RESERVED;
+/// The same for bulk mail, which leaves room for its tenant's transactional mail.
+const SHARED_FOR_BULK: f64 = SHARED - (MAX_STORAGE_USAGE - MAX_USAGE_FOR_BULK);
+/// The most of the shared part that a tenant must leave free. So nothing is rejected below half of the storage.
+const MAX_HEADROOM: f64 = 0.15;
 /// The storage usage, from 0 to 1, above which usage per tenant is measured.
 const COUNTED_FROM: f64 = 0.4;
 /// The pause between two measurements is at least this many times the duration of the last one.
@@ -39,7 +43,9 @@ struct LargeTenantsState {
     usage: f64,
     /// The size of the storage in bytes.
     storage: Option<u64>,
-    /// The share of the storage that each large tenant uses, from 0 to 1.
+    /// The share of the storage that is reserved for each tenant. `None` while tenants are not limited.
+    reservation: Option<f64>,
+    /// The share of the storage that each tenant uses, from 0 to 1.
     shares: HashMap<Tenant, f64>,
     /// The tenants that were over their limit at the last count. Each is logged once.
     logged: HashSet<Tenant>,
@@ -48,11 +54,13 @@ struct LargeTenantsState {
 impl LargeTenantsState {
     fn is_over_limit(&self, tenant: &Tenant, class: Class) -> bool {
         let max_usage = match class {
-            Class::Transactional => MAX_STORAGE_USAGE,
-            Class::Bulk => MAX_USAGE_FOR_BULK,
+            Class::Transactional => SHARED,
+            Class::Bulk => SHARED_FOR_BULK,
         };
         let free = max_usage - self.usage;
-        self.shares.get(tenant).is_some_and(|share| share.min(MAX_RESERVE) >= free)
+        let share = self.shares.get(tenant).copied().unwrap_or_default();
+        self.reservation.is_some_and(|reserved| share >= reserved)
+            && share.min(MAX_HEADROOM) >= free
     }
 }
 
@@ -74,6 +82,14 @@ impl LargeTenants {
         Err(Refusal::new(Reason::QueueFull, problem).retry(CHECK_INTERVAL))
     }
 
+    /// Adds `bytes` to the share of `tenant` until the next count. A burst could otherwise take many reservations.
+    pub(super) fn add(&self, tenant: &Tenant, bytes: usize) {
+        let mut known = self.0.write();
+        if let Some(storage) = known.reservation.and(known.storage) {
+            *known.shares.entry(tenant.clone()).or_default() += bytes as f64 / storage as f64;
+        }
+    }
+
     pub(super) fn set_storage(&self, status: &ClusterStatus) {
         let mut known = self.0.write();
         known.usage = status.fullness;
@@ -91,7 +107,10 @@ impl LargeTenants {
         let mut job_counter = None;
         loop {
             let began = Instant::now();
-            match self.storage_size_if_filling().filter(|_| has_several(&directory, &configured)) {
+            let storage = self.storage_size_if_filling();
+            let reservation = storage.and_then(|_| reservation(&directory, &configured));
+            self.0.write().reservation = reservation;
+            match reservation.and(storage) {
                 Some(storage) => {
                     let job_counter =
                         job_counter.get_or_insert_with(|| queue.job_counter(summarize));
@@ -127,15 +146,15 @@ impl LargeTenants {
     }
 }
 
-/// Whether the installation has more than one tenant that can submit mail. A single one may use all the storage.
-fn has_several(directory: &Directory<DirectoryRecord>, configured: &[Tenant]) -> bool {
+/// The share of the storage that is reserved for each tenant that can submit mail. `None` for a single one, which may use all.
+fn reservation(directory: &Directory<DirectoryRecord>, configured: &[Tenant]) -> Option<f64> {
     let recorded = directory.list(&tenant_prefix()).into_iter().map(|(key, _)| key);
     let mut keys: HashSet<String> = recorded.chain(configured.iter().map(tenant_key)).collect();
     keys.remove(&tenant_key(&Tenant::operator()));
-    keys.len() > 1
+    (keys.len() > 1).then(|| RESERVED / keys.len() as f64)
 }
 
-/// The share of the `storage` that the jobs and shared bodies of each large tenant take.
+/// The share of the `storage` that the jobs and shared bodies of each tenant take.
 async fn measure_shares(
     job_counter: &mut JobCounter<StoredJobs>,
     bodies: &SharedBodies,
@@ -147,8 +166,7 @@ async fn measure_shares(
         *bytes.entry(stored.tenant.clone()).or_default() += (stored.bytes as f64 * weight) as u64;
     }
     let shares = bytes.into_iter().map(|(name, bytes)| (name, bytes as f64 / storage as f64));
-    let large = shares.filter(|(_, share)| *share >= LARGE_SHARE);
-    Ok(large.filter_map(|(name, share)| Some((name.parse::<Tenant>().ok()?, share))).collect())
+    Ok(shares.filter_map(|(name, share)| Some((name.parse::<Tenant>().ok()?, share))).collect())
 }
 
 /// Adds up the encoded jobs of one message for each tenant.
@@ -171,10 +189,16 @@ mod tests {
         name.parse().unwrap()
     }
 
+    fn limiting(names: &[Tenant]) -> LargeTenants {
+        let tenants = LargeTenants::default();
+        tenants.0.write().reservation = reservation(&Directory::fixed([]), names);
+        tenants
+    }
+
     #[test]
     fn the_second_half_of_the_storage_is_kept_for_the_others() {
-        let tenants = LargeTenants::default();
-        tenants.set_shares(HashMap::from([(tenant("large"), 0.4)]));
+        let tenants = limiting(&["large", "small"].map(tenant));
+        tenants.set_shares(HashMap::from([(tenant("large"), 0.4), (tenant("small"), 0.02)]));
         let accepted = |name: &str, fullness: f64| {
             tenants.set_storage(&ClusterStatus { fullness, ..ClusterStatus::default() });
             Class::ALL.map(|class| tenants.check(&tenant(name), class).is_ok())
@@ -186,27 +210,35 @@ mod tests {
     }
 
     #[test]
-    fn each_tenant_leaves_room_for_the_next() {
-        const STEP: f64 = 0.001;
-        let tenants = LargeTenants::default();
-        let mut shares: HashMap<Tenant, f64> = HashMap::new();
-        let mut fullness = 0.0;
-        for name in ["a", "b", "c", "d", "e"].map(tenant) {
-            while fullness < 1.0 && tenants.check(&name, Class::Transactional).is_ok() {
-                fullness += STEP;
-                *shares.entry(name.clone()).or_default() += STEP;
-                tenants.set_storage(&ClusterStatus { fullness, ..ClusterStatus::default() });
-                tenants.set_shares(shares.clone());
+    fn no_number_of_tenants_fills_the_storage() {
+        const STORAGE: u64 = 100_000;
+        for count in [4, 10, 1000] {
+            let names = Vec::from_iter((0..count).map(|number| tenant(&format!("t{number}"))));
+            let tenants = limiting(&names);
+            let mut status =
+                ClusterStatus { smallest_storage: Some(STORAGE), ..ClusterStatus::default() };
+            for name in &names {
+                assert!(tenants.check(name, Class::Bulk).is_ok(), "{name} has found no room");
+                while tenants.check(name, Class::Transactional).is_ok() {
+                    status.fullness += 1.0 / STORAGE as f64;
+                    assert!(
+                        status.fullness < MAX_USAGE_FOR_BULK,
+                        "{name} has stopped all bulk mail"
+                    );
+                    tenants.set_storage(&status);
+                    tenants.add(name, 1);
+                }
             }
-            assert!(shares[&name] > LARGE_SHARE, "{name} has found no room");
-            assert!(fullness < MAX_STORAGE_USAGE, "{name} has filled the storage");
         }
     }
 
     #[test]
     fn a_single_tenant_has_no_share() {
         let directory = Directory::<DirectoryRecord>::fixed([]);
-        assert!(!has_several(&directory, &[tenant("acme"), tenant("acme"), Tenant::operator()]));
-        assert!(has_several(&directory, &[tenant("acme"), tenant("other")]));
+        assert_eq!(
+            reservation(&directory, &[tenant("acme"), tenant("acme"), Tenant::operator()]),
+            None
+        );
+        assert!(reservation(&directory, &[tenant("acme"), tenant("other")]).is_some());
     }
 }

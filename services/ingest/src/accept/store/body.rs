@@ -27,7 +27,7 @@ impl Acceptor {
         if bytes.len().saturating_mul(jobs) <= MAX_INLINE_BYTES {
             return Ok(StoredContent { body: Body::Inline(bytes), packing });
         }
-        self.readiness.count(bytes.len());
+        self.readiness.count(&draft.tenant, bytes.len());
         let stored = Box::pin(self.bodies.put(&draft.tenant, draft.expires_at, &bytes)).await;
         let name = stored.map_err(|error| not_stored(draft, error))?;
         let jobs = u32::try_from(jobs).unwrap_or(u32::MAX);
