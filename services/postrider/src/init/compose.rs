@@ -87,3 +87,26 @@ fn published(outside: SocketAddr, inside: SocketAddr) -> String {
         format!("{outside}:{}", inside.port())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    /// Runs the health check of the nats-server with stand-ins for its programs.
+    fn is_restarted(health: &str, free_kib: u64) -> bool {
+        let (_, rest) = include_str!("compose.yaml.in").split_once("test: |").unwrap();
+        let (check, _) = rest.split_once("restart:").unwrap();
+        let check = check.replace("$$", "$").replace("{{", "{").replace("}}", "}");
+        let script = format!(
+            "nc() {{ echo {health}; }}; df() {{ echo; echo disk 0 0 {free_kib}; }}; kill() {{ echo killed; }}; {check}"
+        );
+        let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+        output.stdout == b"killed\n"
+    }
+
+    #[test]
+    fn the_nats_server_is_restarted_when_its_full_disk_has_space_again() {
+        assert!(is_restarted("write error: no space left on device", 100_000));
+        assert!(!is_restarted("write error: no space left on device", 9000));
+        assert!(!is_restarted("write error: input/output error", 100_000));
+        assert!(!is_restarted("ok", 100_000));
+    }
+}
