@@ -288,7 +288,10 @@ impl SlotTable {
         };
         let waiters = self.slot_waiters.values_mut();
         let candidates = waiters.filter(|one| one.assigned.is_none() && has_room(&one.address));
-        let next = candidates.min_by_key(|one| (one.waiter.rank(&self.turns), held(&one.address)));
+        // A dead host keeps a slot for seconds, so a run of them must not pass a proven one, whatever their class.
+        let yields = |one: &SlotWaiter| entry.is_vacated && !one.waiter.flow().is_proven;
+        let next = candidates
+            .min_by_key(|one| (yields(one), one.waiter.rank(&self.turns), held(&one.address)));
         let Some(slot_waiter) = next else {
             return false;
         };
