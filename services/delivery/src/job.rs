@@ -15,6 +15,7 @@ use std::time::Duration;
 use fair_queue::Flow;
 use model::{Job, Timestamp};
 use queue::JobLease;
+use tokio::time::Instant;
 
 use self::duplicate_risk::DuplicateRisk;
 use self::duplicates::InProgress;
@@ -55,7 +56,11 @@ impl ActiveJob {
 
     /// Whether it goes before its tenant's jobs for unproven domains.
     pub(crate) fn has_priority(&self) -> bool {
-        !matches!(self.priority, Priority::Unproven)
+        match self.priority {
+            Priority::Proven => true,
+            Priority::Sparse { until } => Instant::now() < until,
+            Priority::Unproven => false,
+        }
     }
 
     /// Whether its domain had recently accepted mail when the job was pulled.

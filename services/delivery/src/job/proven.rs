@@ -5,19 +5,21 @@
 //! tenant's backlog for dead hosts, if its domain is new or the worker has just started.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use model::{Class, Domain, Job, Tenant};
 use queue::Stage;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use crate::cache::{Cache, Expiry};
 
-/// How many domains and tenants are remembered, and for how long.
+/// How many domains and tenants are remembered, and for how long a domain is proven.
 const MAX_ENTRIES: usize = 100_000;
 const TTL: Duration = Duration::from_secs(24 * 3600);
-/// The most jobs of a tenant and class that are [`Priority::Sparse`] at once.
+/// The most jobs of a tenant and class that become [`Priority::Sparse`] in [`SPARSE_TIME`]. Each stays so for that long.
 const MAX_SPARSE_JOBS: usize = 16;
+const SPARSE_TIME: Duration = Duration::from_secs(10);
 
 /// A job's priority within its tenant. It is decided when the job is pulled.
 #[derive(Debug)]
@@ -25,22 +27,22 @@ pub(crate) enum Priority {
     /// Its domain has accepted mail lately.
     Proven,
     /// It is the first job of a new message, and is scheduled as if its domain were proven.
-    Sparse { _permit: OwnedSemaphorePermit },
+    Sparse { until: Instant },
     /// It yields to the others.
     Unproven,
 }
 
-/// The domains that have accepted mail from this worker.
+/// The domains that have accepted mail from this worker, and the count of recent sparse jobs.
 pub(crate) struct ProvenDomains {
     domains: Cache<Domain, ()>,
-    sparse_jobs: Cache<(Tenant, Class), Arc<Semaphore>>,
+    sparse_jobs: Cache<(Tenant, Class), Arc<AtomicUsize>>,
 }
 
 impl Default for ProvenDomains {
     fn default() -> Self {
         Self {
             domains: Cache::new(MAX_ENTRIES, Expiry::TimeToLive(TTL)),
-            sparse_jobs: Cache::new(MAX_ENTRIES, Expiry::TimeToIdle(TTL)),
+            sparse_jobs: Cache::new(MAX_ENTRIES, Expiry::TimeToLive(SPARSE_TIME)),
         }
     }
 }
@@ -58,10 +60,12 @@ impl ProvenDomains {
         if stage == Stage::Waiting || job.id != job.message_id.first_job_id() {
             return Priority::Unproven;
         }
-        let new = || Arc::new(Semaphore::new(MAX_SPARSE_JOBS));
-        let permits = self.sparse_jobs.get_or_insert_with((job.tenant.clone(), job.class), new);
-        permits
-            .try_acquire_owned()
-            .map_or(Priority::Unproven, |_permit| Priority::Sparse { _permit })
+        let count =
+            self.sparse_jobs.get_or_insert_with((job.tenant.clone(), job.class), Arc::default);
+        if count.fetch_add(1, Ordering::Relaxed) < MAX_SPARSE_JOBS {
+            Priority::Sparse { until: Instant::now() + SPARSE_TIME }
+        } else {
+            Priority::Unproven
+        }
     }
 }
