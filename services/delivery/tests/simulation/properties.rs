@@ -16,6 +16,8 @@ const LONGEST_IDLE: Duration = Duration::from_secs(20);
 const LARGEST_RATIO: f64 = 1.5;
 /// The attempts that one worker may make for one campaign at a domain that blocks it.
 const BLOCKED_ATTEMPTS: u32 = 100;
+/// The jobs that ingest can make ready without a worker: five credits, the reserve, and those in flight.
+const MOST_UNPULLED: usize = 6 * 128 + 512;
 
 pub(crate) fn violations(world: &World, outcome: &Outcome, control: &Outcome) -> Vec<String> {
     let checks = [
@@ -195,6 +197,10 @@ fn safety(world: &World, outcome: &Outcome) -> Vec<String> {
         {
             violations.push(format!("group {number} got over {rate} a second at {:.0?}", run[0]));
         }
+    }
+    // A worker that stops gives its jobs back.
+    if outcome.most_unpulled > MOST_UNPULLED + world.window {
+        violations.push(format!("a stream had a backlog of {} ready jobs", outcome.most_unpulled));
     }
     // A pull can bring one more batch of 64 jobs for each stream.
     if outcome.most_in_progress > world.window + 64 * 4 * world.lanes as usize {

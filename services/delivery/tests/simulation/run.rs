@@ -21,12 +21,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::edges::mx_hosts::MxHosts;
 use crate::edges::{dns, nats, redis};
-use crate::world::{Behaviour, Block, Campaign, Destination, Group, Start, World};
+use crate::world::{BODY, Behaviour, Block, Campaign, Destination, Group, Start, World};
 
 const NATS: &str = "127.0.0.1:4222";
 const REDIS: &str = "127.0.0.1:6379";
 const DNS: &str = "127.0.0.1:53";
-const BODY: &[u8] = b"From: shop@sender.test\r\nSubject: Hello\r\n\r\nHello\r\n";
 /// As in ingest: the most jobs of one call that are being stored.
 const STORED_AT_ONCE: usize = 256;
 /// A world ends when its queue is empty, or when all its mail should have expired.
@@ -43,6 +42,8 @@ pub(crate) struct Outcome {
     pub(crate) events: Vec<Event>,
     /// The most jobs that one worker had in progress.
     pub(crate) most_in_progress: usize,
+    /// The most jobs that were ready in one stream, and not pulled.
+    pub(crate) most_unpulled: usize,
     /// The messages that the job streams have at the end.
     pub(crate) left: usize,
 }
@@ -99,10 +100,12 @@ async fn run_to_end(world: Arc<World>) -> anyhow::Result<Outcome> {
 
     let left = || ["q.>", "ds.>", "dr.>"].iter().map(|filter| nats.messages(filter)).sum();
     let mut most_in_progress = 0;
+    let mut most_unpulled = 0;
     while began.elapsed() < LONGEST
         && (left() > 0 || submissions.iter().any(|it| !it.is_finished()))
     {
         sleep(Duration::from_secs(4)).await;
+        most_unpulled = nats.most_unpulled_jobs().max(most_unpulled);
         for worker in &metrics {
             most_in_progress = most_in_progress.max(in_progress(worker)?);
         }
@@ -118,7 +121,7 @@ async fn run_to_end(world: Arc<World>) -> anyhow::Result<Outcome> {
     let events = redis.completion_records().into_iter();
     let events = events.map(|event| api::decode_event(&event)).collect::<Result<_, _>>()?;
     let blocked = mx_hosts.blocked.lock().clone();
-    Ok(Outcome { accepted, blocked, events, most_in_progress, left: left() })
+    Ok(Outcome { accepted, blocked, events, most_in_progress, most_unpulled, left: left() })
 }
 
 fn in_progress(metrics: &Metrics) -> anyhow::Result<usize> {

@@ -17,6 +17,7 @@ const OTHER: usize = 1;
 /// Single messages are submitted during this time.
 const PROBING: Duration = Duration::from_secs(60);
 pub(crate) const BLOCKS_END: Duration = Duration::from_secs(60);
+pub(crate) const BODY: &[u8] = b"From: shop@sender.test\r\nSubject: Hello\r\n\r\nHello\r\n";
 pub(crate) const ADDRESS_BLOCKED: &str = "554 5.7.1 your IP address is on our block list\r\n";
 pub(crate) const TOO_FAST: &str = "450 4.7.1 rate limit exceeded, too many messages, slow down\r\n";
 

@@ -117,6 +117,11 @@ impl Server {
         self.0.lock().1.messages(filter)
     }
 
+    /// The most ready jobs in one stream.
+    pub(crate) fn most_unpulled_jobs(&self) -> usize {
+        self.0.lock().1.most_unpulled_jobs()
+    }
+
     async fn sync_clock(self) {
         loop {
             tokio::time::sleep(TICK).await;

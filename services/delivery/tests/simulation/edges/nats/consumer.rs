@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::stream::Stream;
 use super::{Message, Subscriptions, matches};
+use crate::world::BODY;
 
 pub(super) struct Consumer {
     stream: String,
@@ -65,6 +66,13 @@ impl Consumer {
             "num_pending": self.undelivered.len(), "num_ack_pending": self.leases.len(),
             "num_redelivered": 0, "num_waiting": self.pulls.len(),
         })
+    }
+
+    /// The jobs that no worker has pulled yet. Each has the same body.
+    pub(super) fn unpulled_jobs(&self, stream: &Stream) -> usize {
+        let messages = self.undelivered.iter().filter_map(|sequence| stream.messages.get(sequence));
+        let parts = messages.flat_map(|(message, _)| message.payload.windows(BODY.len()));
+        parts.filter(|part| *part == BODY).count()
     }
 
     pub(super) fn pull(&mut self, inbox: &str, request: &Value) {

@@ -20,6 +20,13 @@ impl JetStream {
         self.0.values().map(|(stream, _)| stream.sequences(filter).len()).sum()
     }
 
+    pub(super) fn most_unpulled_jobs(&self) -> usize {
+        let counts = self.0.values().flat_map(|(stream, consumers)| {
+            consumers.get("workers").map(|workers| workers.unpulled_jobs(stream))
+        });
+        counts.max().unwrap_or_default()
+    }
+
     pub(super) fn tick(&mut self, out: &Subscriptions) {
         for (stream, consumers) in self.0.values_mut() {
             stream.fire_schedules();
