@@ -33,6 +33,8 @@ type evidence struct {
 	redelivered bool
 	// The longest time from the first call of a submission to its answer.
 	slowest time.Duration
+	// When the first call for each recipient began.
+	submitted map[string]time.Time
 }
 
 type arrival struct {

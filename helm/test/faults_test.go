@@ -16,6 +16,9 @@ const (
 	typo           = "--set config.delivery.limits.conections="
 	// With it, each sender leaves room for three nodes on two cores.
 	lightLoad = 2 * time.Second
+	// What docs/operations/operate.md promises if a machine falls silent. The default of nats.ack_wait is 30 s.
+	acceptedWithin = 15 * time.Second
+	sentWithin     = 30*time.Second + acceptedWithin
 )
 
 // surviveFaults sends mail through bad upgrades, a good one, a power cut, and the replacement of a nats-server.
@@ -23,16 +26,31 @@ func (c *cluster) surviveFaults() {
 	c.install("helm/postrider", threeServers)
 	c.checkSpread()
 	c.disturbNothing("an upgrade that the hook refuses", c.refuseTypo)
-	c.loseNothing("bad upgrades without the hook", c.replaceOldPods)
+	c.loseNothing("bad upgrades without the hook", c.sender(lightLoad), c.replaceOldPods)
 	c.disturbNothing("a good upgrade", func() { c.must(upgradeCommand + "--set config.log.filter=info --wait --timeout 10m") })
 	c.checkOldSecretsGo()
 	node, server := c.chooseVictim()
-	c.loseNothing("a power cut", func() {
+	c.survivePowerCut(node)
+	c.loseNothing("the replacement of "+server.Name, c.sender(lightLoad), func() { c.replaceServer(node, server) })
+	c.remove()
+}
+
+// survivePowerCut submits to an ingest pod on another node, because the Service lists the dead pod until Kubernetes notices.
+func (c *cluster) survivePowerCut(node int) {
+	survivors := slices.DeleteFunc(c.pods("ingest"), func(pod core.Pod) bool {
+		return numberOf(pod.Spec.NodeName) == node || pod.DeletionTimestamp != nil
+	})
+	got := c.loseNothing("a power cut", sender{c.t, survivors[0].Status.PodIP, lightLoad}, func() {
+		c.wait("mail to flow", func() bool {
+			arrived, _ := c.received()
+			return len(arrived) > c.submitted
+		})
 		c.cutPower(node)
 		c.wait("Kubernetes to notice", func() bool { return strings.Contains(c.must("kubectl get nodes"), "NotReady") })
 	})
-	c.loseNothing("the replacement of "+server.Name, func() { c.replaceServer(node, server) })
-	c.remove()
+	if got.slowestSubmission > acceptedWithin || got.slowestDelivery > sentWithin {
+		c.t.Errorf("mail must be accepted within %s, and sent within %s", acceptedWithin, sentWithin)
+	}
 }
 
 // checkSpread checks that no two pods of a component share a node. The nodes have no zone labels.
@@ -122,14 +140,20 @@ func (c *cluster) install(chart, values string) {
 
 func (c *cluster) ledger() string { return c.file("ledger/ledger") }
 
-// loseNothing makes a change while mail is submitted, and waits until all of it is in the ledger. It returns the number of new duplicates.
-func (c *cluster) loseNothing(name string, change func()) int {
+// disruption is what a change did to the mail. Times count from the first call of a submission.
+type disruption struct {
+	duplicates                         int
+	slowestSubmission, slowestDelivery time.Duration
+}
+
+// loseNothing makes a change while mail is submitted, and waits until all of it is in the ledger.
+func (c *cluster) loseNothing(name string, sender sender, change func()) disruption {
 	c.t.Helper()
 	began := time.Now()
 	_, before := c.received()
 	var happened evidence
 	var changed atomic.Bool
-	accepted, sender := make(chan int), c.sender(lightLoad)
+	accepted := make(chan int)
 	go func() { accepted <- sender.submitUntil(changed.Load, &happened) }()
 	func() {
 		// The senders also stop if the change fails the test.
@@ -141,20 +165,25 @@ func (c *cluster) loseNothing(name string, change func()) int {
 	}()
 	var state string
 	c.wait("all mail to arrive", func() bool {
-		recipients, _ := c.received()
-		state = fmt.Sprintf("%d of %d messages have arrived", recipients, c.submitted)
-		return recipients == c.submitted
+		arrived, _ := c.received()
+		state = fmt.Sprintf("%d of %d messages have arrived", len(arrived), c.submitted)
+		return len(arrived) == c.submitted
 	}, &state)
-	_, after := c.received()
-	c.t.Logf("%s: %s after %.0f s, %d twice; the slowest submission took %.1f s", name, state, time.Since(began).Seconds(), after-before, happened.slowest.Seconds())
-	return after - before
+	arrived, after := c.received()
+	got := disruption{duplicates: after - before, slowestSubmission: happened.slowest}
+	for recipient, submitted := range happened.submitted {
+		got.slowestDelivery = max(got.slowestDelivery, arrived[recipient].Sub(submitted))
+	}
+	c.t.Logf("%s: %s after %.0f s, %d twice; the slowest submission took %.1f s, and the slowest delivery %.1f s",
+		name, state, time.Since(began).Seconds(), got.duplicates, got.slowestSubmission.Seconds(), got.slowestDelivery.Seconds())
+	return got
 }
 
 // disturbNothing is loseNothing for a change that must also crash no container, and send nothing twice unless it replaces Redis.
 func (c *cluster) disturbNothing(name string, change func()) {
 	c.t.Helper()
 	since, before, redis := time.Now(), c.submitted, c.pods("redis")[0].UID
-	if duplicates := c.loseNothing(name, change); duplicates > 0 && c.pods("redis")[0].UID == redis {
+	if duplicates := c.loseNothing(name, c.sender(lightLoad), change).duplicates; duplicates > 0 && c.pods("redis")[0].UID == redis {
 		c.t.Errorf("%s: %d messages arrived twice", name, duplicates)
 	}
 	for _, pod := range c.pods("ingest", "delivery", "feedback", "nats", "redis") {
@@ -172,19 +201,20 @@ func (c *cluster) disturbNothing(name string, change func()) {
 	}, &books)
 }
 
-// received counts the recipients in the ledger, and the further copies that they got.
-func (c *cluster) received() (recipients, duplicates int) {
-	seen := map[string]bool{}
+// received gives the time of each recipient's first copy in the ledger, and counts the further copies.
+func (c *cluster) received() (arrived map[string]time.Time, duplicates int) {
+	arrived = map[string]time.Time{}
 	for _, entry := range readLines(c.ledger()) {
 		if entry.Outcome != "accepted" {
 			continue
 		}
-		if seen[entry.Recipient] {
+		if _, isKnown := arrived[entry.Recipient]; isKnown {
 			duplicates++
+		} else {
+			arrived[entry.Recipient] = entry.Time
 		}
-		seen[entry.Recipient] = true
 	}
-	return len(seen), duplicates
+	return arrived, duplicates
 }
 
 func (c *cluster) sender(pause time.Duration) sender {

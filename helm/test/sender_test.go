@@ -30,7 +30,7 @@ var enough = func() int64 {
 // sender submits mail with Postrider's command line.
 type sender struct {
 	t       *testing.T
-	address string        // of ingest's Service
+	address string        // of ingest's Service, or of one of its pods
 	pause   time.Duration // between submissions. Without one, it sends `enough` as fast as it can
 }
 
@@ -39,7 +39,7 @@ func (s sender) submitUntil(done func() bool, happened *evidence) int {
 	var count atomic.Int64
 	var group sync.WaitGroup
 	var mutex sync.Mutex
-	happened.repeated = map[string]span{}
+	happened.repeated, happened.submitted = map[string]span{}, map[string]time.Time{}
 	// No key is ever used for two messages.
 	round := strconv.FormatInt(time.Now().UnixMilli(), 36)
 	for sender := range senders {
@@ -54,8 +54,9 @@ func (s sender) submitUntil(done func() bool, happened *evidence) int {
 				count.Add(batch)
 				mutex.Lock()
 				happened.slowest = max(happened.slowest, time.Since(began))
-				if calls > 1 {
-					for _, recipient := range recipients(key) {
+				for _, recipient := range recipients(key) {
+					happened.submitted[recipient] = began
+					if calls > 1 {
 						happened.repeated[recipient] = span{began, time.Now()}
 					}
 				}
