@@ -20,6 +20,8 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// Without pings, a client that only receives a stream would never notice a lost connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+/// The kernel would try a silent address for two minutes. A new connection may reach another ingest.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Adds the API key to every call.
 #[derive(Clone)]
@@ -138,6 +140,7 @@ async fn all_pages<T>(
 pub fn endpoint(url: &str, ca: Option<&str>) -> Result<Endpoint, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(url.to_owned())?
         .tcp_nodelay(true)
+        .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_while_idle(true);
     with_tls(endpoint, ca)
@@ -159,6 +162,20 @@ fn with_tls(endpoint: Endpoint, ca: Option<&str>) -> Result<Endpoint, tonic::tra
 mod tests {
 
     use super::*;
+
+    #[tokio::test]
+    async fn connecting_to_a_silent_address_times_out() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = socket.local_addr().unwrap();
+        // One connection fills the backlog. The kernel then drops the packets of the next.
+        let _listener = socket.listen(0).unwrap();
+        let _first = tokio::net::TcpStream::connect(address).await.unwrap();
+        tokio::time::pause();
+        let endpoint = endpoint(&format!("http://{address}"), None).unwrap();
+        let connected = tokio::time::timeout(2 * CONNECT_TIMEOUT, endpoint.connect()).await;
+        assert!(matches!(connected, Ok(Err(_))), "{connected:?}");
+    }
 
     #[tokio::test]
     async fn a_list_has_the_entries_of_all_pages() {
