@@ -200,7 +200,7 @@ soak/campaign: tools ## Send one newsletter to a million recipients, all due in 
 soak/different: tools ## Send 100,000 different newsletters through a nats-server with 512 MB
 	GOMEMLIMIT=439MiB $(SOAK) different_messages_need_little_memory
 
-soak/faults: tools ## Send 500,000 messages through a cluster whose processes are killed and frozen
+soak/faults: tools ## Send 500,000 messages through a cluster whose processes, network and disks fail
 	$(SOAK) records_equal_the_ledger_under_fire
 
 interop: $(call chosen,interop,none) ## Test against other programs
