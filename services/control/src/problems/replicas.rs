@@ -52,15 +52,15 @@ async fn run(queue: &Queue, problems: &Problems) {
     );
 }
 
-/// Scrubs whenever a server has restarted. Damage stays reported until the damaged server has restarted, even if the
-/// affected mail has been sent.
+/// Scrubs whenever a server has restarted. Damage stays reported until the damaged server has restarted, or the next
+/// daily scrub finds none.
 async fn scrub_regularly(queue: &Queue, problems: &Problems, found: watch::Sender<Finding>) {
     let reporter = problems.reporter();
     loop {
         let ids = server_ids(queue).await;
         let outdated = async {
             sleep(LONG_SCRUB).await;
-            restart(queue, &ids, None).await;
+            wait_for_restart(queue, &ids, None).await;
         };
         let damage = tokio::select! {
             damage = scrub(queue) => damage,
@@ -75,7 +75,7 @@ async fn scrub_regularly(queue: &Queue, problems: &Problems, found: watch::Sende
         reporter.set(damage.as_ref().map(problem));
         found.send_replace(damage.clone());
         let server = damage.as_ref().map(|damage| damage.server.as_str());
-        let _ = timeout(SCRUB_INTERVAL, restart(queue, &ids, server)).await;
+        let _ = timeout(SCRUB_INTERVAL, wait_for_restart(queue, &ids, server)).await;
     }
 }
 
@@ -98,7 +98,7 @@ async fn scrub(queue: &Queue) -> Finding {
 }
 
 /// Resolves when `server`, or any server, has another id than in `ids`.
-async fn restart(queue: &Queue, ids: &BTreeMap<String, String>, server: Option<&str>) {
+async fn wait_for_restart(queue: &Queue, ids: &BTreeMap<String, String>, server: Option<&str>) {
     loop {
         sleep(POLL_INTERVAL).await;
         let is_new = |(name, id): (&String, &String)| {

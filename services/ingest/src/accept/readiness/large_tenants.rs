@@ -1,7 +1,8 @@
 //! Keeps tenants with much queued mail from filling the shared storage (ADR 74).
 //!
 //! A part of the storage is reserved, and divided equally among all tenants. The rest is shared, with a dynamic threshold:
-//! a tenant may use as much of it as is still free. So no number of tenants can take another's reservation.
+//! a tenant may use as much of it as is still free. So no number of tenants can take another's reservation,
+//! as far as the estimate is right.
 //!
 //! nats-server does not report usage per tenant, so a job counter estimates it, but only while the storage is
 //! filling up.
