@@ -43,6 +43,9 @@ const MESSAGE_COST: u64 = 64 << 10;
 /// The most domains that a site remembers as blocking.
 const MAX_BLOCKING_DOMAINS: usize = 1000;
 
+/// How often the jobs of a site that may not send are routed again.
+const ROUTE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The queue and the connections for one set of MX hosts.
 pub(crate) struct Site {
     pub(crate) route: Arc<Route>,
@@ -79,6 +82,7 @@ struct State {
     turned_away: usize,
     /// When the worker was last found to be the bottleneck. Waiting before that does not count against the site.
     worker_was_slow_at: Option<Instant>,
+    next_route_check: Option<Instant>,
     sessions: Sessions,
     choice: SourceChoice,
 }
@@ -257,6 +261,14 @@ impl Site {
     pub(crate) fn take(&self, filter: impl Fn(&ActiveJob) -> bool) -> Vec<ActiveJob> {
         let taken = self.lock().waiting.take(|queued| filter(&queued.active));
         taken.into_iter().map(|queued| queued.active).collect()
+    }
+
+    /// Whether it is time to route the waiting jobs again. If so, the next interval begins.
+    pub(crate) fn take_route_check(&self) -> bool {
+        let now = Instant::now();
+        let next = &mut self.lock().next_route_check;
+        next.get_or_insert(now + ROUTE_CHECK_INTERVAL);
+        next.take_if(|at| *at <= now).is_some()
     }
 
     /// Whether another session than the caller's serves this site.

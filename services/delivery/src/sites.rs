@@ -145,7 +145,7 @@ impl Sites {
     }
 
     /// Removes the waiting jobs that must be screened and placed again: the pools have changed, their fallback is due
-    /// or down, or they have ended while their site may not send.
+    /// or down, or their site may not send and they have ended or may have other MX hosts by now.
     pub(crate) fn take_misplaced(&self, pools: &Pools) -> Vec<ActiveJob> {
         self.pools_revision.store(pools.revision, Ordering::Relaxed);
         let now = self.sender.clock.now();
@@ -154,7 +154,10 @@ impl Sites {
             let pool = &site.pool;
             let is_down = site.pool.is_down();
             let is_stopped = is_down || self.is_closed(&site) || site.is_failing();
-            if pool.revision != pools.revision || is_down && pool.is_fallback() {
+            if pool.revision != pools.revision
+                || is_down && pool.is_fallback()
+                || is_stopped && site.take_route_check()
+            {
                 misplaced.extend(site.take_all());
             } else if is_stopped || pool.has_fallback() {
                 misplaced.extend(site.take(|ActiveJob { job, .. }| {

@@ -133,7 +133,8 @@ fn work_conservation(world: &World, outcome: &Outcome) -> Vec<String> {
     violations
 }
 
-/// A domain that blocks mail sees few attempts, and gets mail again soon after the block.
+/// A domain that blocks mail sees few attempts, and gets mail again soon after the block. So does one that
+/// has replaced a dead MX host.
 fn backoff(world: &World, outcome: &Outcome) -> Vec<String> {
     let mut violations = Vec::new();
     for (number, group) in world.groups.iter().enumerate() {
@@ -149,6 +150,14 @@ fn backoff(world: &World, outcome: &Outcome) -> Vec<String> {
         let is_paused = blocked > 0 && group.domains <= 40;
         if let Some(first) = first.filter(|first| is_paused && *first > 2 * BLOCKS_END) {
             violations.push(format!("group {number} got its first mail at {first:.0?}"));
+        }
+    }
+    for (campaign, accepted) in world.campaigns.iter().zip(&outcome.accepted) {
+        let half = accepted.get(campaign.messages as usize / 2);
+        let is_late = half.is_none_or(|(_, at)| *at > 10 * BLOCKS_END);
+        if world.groups[campaign.group].behaviour == Behaviour::Moves && is_late {
+            violations
+                .push(format!("the backlog of group {} stayed at its old MX host", campaign.group));
         }
     }
     violations

@@ -58,6 +58,8 @@ pub(crate) enum Behaviour {
     Blocks(Block),
     /// A tenant's own domains at Google. Each accepts one message, and answers all others with this reply.
     Hostile(&'static str),
+    /// Its MX record names a host that refuses connections, until [`BLOCKS_END`].
+    Moves,
     /// It never answers the final dot.
     Stalls,
     RefusesConnections,
@@ -192,6 +194,11 @@ impl World {
         }
         if rng.random_bool(0.1) {
             world.add_hostile_tenant(rng);
+        }
+        for group in &mut world.groups[OTHER + 1..] {
+            if group.behaviour == Behaviour::Works && rng.random_bool(0.05) {
+                group.behaviour = Behaviour::Moves;
+            }
         }
         world
     }

@@ -6,8 +6,9 @@ use hickory_proto::op::{Message, OpCode};
 use hickory_proto::rr::rdata::{A, MX, SOA};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use tokio::net::UdpSocket;
+use tokio::time::Instant;
 
-use crate::world::{Behaviour, Destination, World};
+use crate::world::{BLOCKS_END, Behaviour, Destination, Group, World};
 
 const TTL: u32 = 60;
 
@@ -15,9 +16,10 @@ const TTL: u32 = 60;
 pub(crate) async fn serve(socket: UdpSocket, world: Arc<World>) -> anyhow::Result<()> {
     let socket = Arc::new(socket);
     let mut packet = [0; 512];
+    let began = Instant::now();
     loop {
         let (length, client) = socket.recv_from(&mut packet).await?;
-        if let Some(answer) = answer(&Message::from_vec(&packet[..length])?, &world) {
+        if let Some(answer) = answer(&Message::from_vec(&packet[..length])?, &world, began) {
             let socket = Arc::clone(&socket);
             let delay = world.dns_delay;
             let answer = answer.to_vec()?;
@@ -29,7 +31,7 @@ pub(crate) async fn serve(socket: UdpSocket, world: Arc<World>) -> anyhow::Resul
     }
 }
 
-fn answer(request: &Message, world: &World) -> Option<Message> {
+fn answer(request: &Message, world: &World, began: Instant) -> Option<Message> {
     let query = request.queries.first()?;
     let name = query.name();
     let destination = Destination::named(&name.to_lowercase().to_ascii());
@@ -38,6 +40,13 @@ fn answer(request: &Message, world: &World) -> Option<Message> {
         return None;
     }
     let data = destination.zip(group).and_then(|(destination, group)| match query.query_type() {
+        RecordType::MX if group.behaviour == Behaviour::Moves && began.elapsed() < BLOCKS_END => {
+            Some(RData::MX(MX::new(10, name.clone().append_label("old").ok()?)))
+        }
+        RecordType::A if name.to_lowercase().to_ascii().ends_with(".old.") => {
+            let dead = Group { behaviour: Behaviour::RefusesConnections, ..group.clone() };
+            Some(RData::A(A(destination.address(&dead))))
+        }
         RecordType::MX => {
             let host = Name::from_ascii(destination.mx_host(group) + ".").ok()?;
             Some(RData::MX(MX::new(10, host)))
