@@ -5,7 +5,7 @@
 //! no circuit breaker and no other MX host: the limit applies to all of them.
 
 use classify::{LimitKind, Refusal, SmtpStage, Subject};
-use model::{Address, Provider, Reply, Timestamp};
+use model::{Address, BounceClass, Provider, Reply, Timestamp};
 use smtp::client::{Outcome, Party};
 use throttle::{Answer, Attempt, SlotGuard};
 
@@ -63,6 +63,14 @@ pub(super) async fn record_outcome(
     let meaning = read(&refusal.reply);
     if meaning != RefusalEffect::Other || sender.throttle.is_blocked(&permit.target.path) {
         permit.slot.record_refused_tenant(&active.job.tenant);
+    }
+    // Each probe is a new recipient, so a server that greylists would never accept one.
+    if sender.throttle.is_blocked(&permit.target.path)
+        && sender.judge.classifier.judge(stage, &refusal.reply, &hop.provider).class
+            == BounceClass::Greylisted
+    {
+        permit.slot.record(Answer::Accepted(transaction.attempt()), began).await;
+        return None;
     }
     let addresses = active.job.sender.iter().chain([&active.job.recipient]);
     // Servers quote addresses, and a tenant can write "rate limited" into one.
