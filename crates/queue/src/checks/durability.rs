@@ -82,6 +82,8 @@ pub struct ClusterStatus {
     pub smallest_storage: Option<u64>,
     /// Why no server can write. `None`: at least one can.
     pub write_error: Option<String>,
+    /// The servers that cannot write, by name, each with its error.
+    pub write_errors: BTreeMap<String, String>,
     /// Why a server of the cluster was not reached. `None`: all were reached.
     pub unreachable: Option<SetupError>,
     /// The id of each server that answered, by its name. A server gets a new id at each start.
@@ -132,8 +134,6 @@ struct Collector {
     servers: BTreeSet<String>,
     /// The largest cluster size that a server reports.
     cluster_size: usize,
-    /// Whether any server can write.
-    can_write: bool,
 }
 
 impl Collector {
@@ -145,9 +145,8 @@ impl Collector {
         status.smallest_storage = Some(smallest.min(storage));
         let fullness = jsz.storage as f64 / storage.max(1) as f64;
         status.fullness = status.fullness.max(fullness);
-        match health.write_error() {
-            Some(error) => status.write_error = Some(error),
-            None => self.can_write = true,
+        if let Some(error) = health.write_error() {
+            status.write_errors.insert(varz.server_name.clone(), error);
         }
         if let Some(cluster) = jsz.meta_cluster {
             self.cluster_size = self.cluster_size.max(cluster.cluster_size);
@@ -158,8 +157,10 @@ impl Collector {
 
     /// The status of the cluster, or an error if no server answered.
     fn into_status(self) -> Result<ClusterStatus, SetupError> {
-        let Self { mut status, servers, cluster_size, can_write } = self;
-        status.write_error.take_if(|_| can_write);
+        let Self { mut status, servers, cluster_size } = self;
+        if status.write_errors.len() == status.server_ids.len() {
+            status.write_error = status.write_errors.values().next().cloned();
+        }
         let asked = servers.len();
         let size = cluster_size.max(1);
         match status.unreachable.take() {

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::Problem;
 use queue::{Damage, Publisher, Queue};
 use records::problems::kinds;
 use records::{Leader, Problems};
@@ -25,8 +24,8 @@ const STEP_DOWN_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest pause between searches for lost tickets.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(20);
 
-/// The result of the latest scrub.
-type Finding = Option<Damage>;
+/// The name of the damaged server, if there is one.
+type Finding = Option<String>;
 
 /// Starts the task, if there are enough replicas for a majority.
 pub(crate) fn start(queue: &Queue, problems: &Problems, leader: &Leader, tasks: &Tasks) {
@@ -46,16 +45,57 @@ pub(crate) fn start(queue: &Queue, problems: &Problems, leader: &Leader, tasks: 
 async fn run(queue: &Queue, problems: &Problems) {
     let (found, finding) = watch::channel(None);
     tokio::join!(
-        scrub_regularly(queue, problems, found),
+        find_damage(queue, problems, found),
         move_leaders(queue, finding.clone()),
         replace_lost_tickets(queue.publisher(), finding),
     );
 }
 
-/// Scrubs whenever a server has restarted. Damage stays reported until the damaged server has restarted, or the next
-/// daily scrub finds none.
-async fn scrub_regularly(queue: &Queue, problems: &Problems, found: watch::Sender<Finding>) {
+/// Scrubs the replicas, except while a server cannot write. Such a server keeps its leaderships and delivers no jobs,
+/// so it counts as damaged until it restarts.
+async fn find_damage(queue: &Queue, problems: &Problems, found: watch::Sender<Finding>) {
     let reporter = problems.reporter();
+    let report = |damage: Option<(String, String)>| {
+        let server = damage.as_ref().map(|(server, _)| server.clone());
+        reporter
+            .set(damage.map(|(server, summary)| kinds::REPLICA_DAMAGED.about(&server, summary)));
+        found.send_replace(server);
+    };
+    loop {
+        let (server, error, ids) = tokio::select! {
+            () = scrub_regularly(queue, &report) => return,
+            failed = wait_for_write_error(queue, &found) => failed,
+        };
+        tracing::error!(server, error, "a nats-server cannot write");
+        let summary = format!(
+            "The nats-server {server} cannot write: {error}. If its disk is only full, free space and restart it."
+        );
+        report(Some((server.clone(), summary)));
+        wait_for_restart(queue, &ids, Some(&server)).await;
+    }
+}
+
+/// Waits until one server cannot write, and all others are sound. Returns its name, its error, and the ids of all.
+async fn wait_for_write_error(
+    queue: &Queue,
+    found: &watch::Sender<Finding>,
+) -> (String, String, BTreeMap<String, String>) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        if let Ok(mut status) = queue.check().await
+            && let Some((server, error)) = status.write_errors.pop_first()
+            && status.write_errors.is_empty()
+            && status.unreachable.is_none()
+            && found.borrow().is_none()
+        {
+            return (server, error, status.server_ids);
+        }
+    }
+}
+
+/// Scrubs whenever a server has restarted. Damage stays reported until the damaged server has restarted, or the next
+/// daily scrub finds none. `report` gets the server's name and a summary.
+async fn scrub_regularly(queue: &Queue, report: &(dyn Fn(Option<(String, String)>) + Sync)) {
     loop {
         let ids = server_ids(queue).await;
         let outdated = async {
@@ -72,15 +112,14 @@ async fn scrub_regularly(queue: &Queue, problems: &Problems, found: watch::Sende
             }
             None => tracing::info!("all replicas have the same messages"),
         }
-        reporter.set(damage.as_ref().map(problem));
-        found.send_replace(damage.clone());
+        report(damage.as_ref().map(|damage| (damage.server.clone(), summary(damage))));
         let server = damage.as_ref().map(|damage| damage.server.as_str());
         let _ = timeout(SCRUB_INTERVAL, wait_for_restart(queue, &ids, server)).await;
     }
 }
 
 /// Compares all replicas. Waits for those that are down, which the problem `replicas_missing` reports.
-async fn scrub(queue: &Queue) -> Finding {
+async fn scrub(queue: &Queue) -> Option<Damage> {
     let mut scrub = loop {
         match queue.scrub().await {
             Ok(scrub) => break scrub,
@@ -125,8 +164,7 @@ async fn move_leaders(queue: &Queue, mut finding: watch::Receiver<Finding>) {
 
 /// Waits until a server is damaged, and returns its name.
 async fn damaged_server(finding: &mut watch::Receiver<Finding>) -> Option<String> {
-    let damage = finding.wait_for(Option::is_some).await.ok()?;
-    damage.as_ref().map(|damage| damage.server.clone())
+    finding.wait_for(Option::is_some).await.ok()?.clone()
 }
 
 /// Workers read tickets from any replica, and remove those that a damaged one has skipped. So lost tickets are searched
@@ -148,9 +186,8 @@ async fn replace_lost_tickets(publisher: Publisher, mut finding: watch::Receiver
     }
 }
 
-fn problem(Damage { server, stream, sequence }: &Damage) -> Problem {
-    let summary = format!(
+fn summary(Damage { server, stream, sequence }: &Damage) -> String {
+    format!(
         "The nats-server {server} cannot read messages that the other servers have, such as number {sequence} of {stream}."
-    );
-    kinds::REPLICA_DAMAGED.about(server, summary)
+    )
 }

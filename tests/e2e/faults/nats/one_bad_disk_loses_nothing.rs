@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context as _;
 use api::v1::SubmitRequest;
 use async_nats::jetstream;
 use model::{Clock as _, SystemClock};
@@ -44,6 +45,30 @@ async fn one_bad_disk_loses_nothing() -> anyhow::Result<()> {
     tokio::try_join!(load, servers::replace(&mut cluster, VICTIM))?;
     read_stubbornly(&mut books, 3 * MESSAGES, &api).await?;
     balanced(&books, &cluster, 3 * MESSAGES)?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_server_that_cannot_write_stops_no_mail() -> anyhow::Result<()> {
+    let setup = Setup::new(PROGRAM).administered().on_three_nodes().saying_anything();
+    let mut cluster = setup.configured(|config| config.nats.lanes = 1).start_with(1).await?;
+    cluster.logged("ingest", "all replicas have the same messages").await?;
+    let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
+    let info: Value = jetstream.request("CONSUMER.INFO.T-h0.workers", &json!({})).await?;
+    let leader = info["cluster"]["leader"].as_str().context("the consumer has no leader")?;
+    let server = cluster.stack()?.nats().iter().find(|server| server.name() == leader);
+    let store = server.context("the leader is unknown")?.store();
+    std::fs::remove_dir_all(store.join("jetstream/$G/streams/T-h0"))?;
+
+    let api = cluster.api(0)?;
+    let mut books = Books::default();
+    // The server fails when it needs a new file, as it does after the stream was empty.
+    for (number, name) in ["first", "second"].into_iter().enumerate() {
+        submit_stubbornly(&api, letters(name), |answer| books.accepted(answer.response)).await?;
+        read_stubbornly(&mut books, (number + 1) * MESSAGES, &api).await?;
+    }
+    assert_eq!(servers::found_damaged(&cluster).await?, [leader]);
+    balanced(&books, &cluster, 2 * MESSAGES)?;
     cluster.finish().await
 }
 
