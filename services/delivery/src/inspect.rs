@@ -230,6 +230,7 @@ pub(crate) fn limit(sites: &Sites, site: &Site) -> (Limit, String) {
     }
     let connections = || (Limit::Connections, site.max_connections().to_string());
     match (site.connect_limit(), sites.bottleneck(source)) {
+        (_, Some(pause @ Bottleneck::Pause(_))) => limits::describe(pause),
         (Some(ConnectLimit::CircuitBreaker), _) => (Limit::CircuitBreaker, String::new()),
         (Some(ConnectLimit::AllInUse), None) | (_, Some(Bottleneck::Connections(_))) => {
             connections()

@@ -62,7 +62,7 @@ impl HostedRefusals {
         add_tenant(&self.accepted_tenants, path, tenant);
     }
 
-    /// Records a refusal of mail of `tenant`. Returns whether it may be about that tenant alone: the
+    /// Records a block reply to mail of `tenant`. Returns whether it may be about that tenant alone: the
     /// path accepts another tenant's mail, and has refused no other's.
     pub(super) fn record_tenant_refusal(&self, path: &Path, tenant: &Tenant) -> bool {
         add_tenant(&self.refused_tenants, path, tenant);

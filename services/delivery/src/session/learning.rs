@@ -61,16 +61,12 @@ pub(super) async fn record_outcome(
     let stage = stage(refusal.verb);
     let read = |reply: &Reply| RefusalEffect::of(sender, &hop.provider, stage, reply);
     let meaning = read(&refusal.reply);
-    if meaning != RefusalEffect::Other || sender.throttle.is_blocked(&permit.target.path) {
+    if sender.throttle.is_blocked(&permit.target.path) {
+        if transaction.record_probe(stage, &refusal.reply).await {
+            return None;
+        }
+    } else if meaning != RefusalEffect::Other {
         permit.slot.record_refused_tenant(&active.job.tenant);
-    }
-    // Each probe is a new recipient, so a server that greylists would never accept one.
-    if sender.throttle.is_blocked(&permit.target.path)
-        && sender.judge.classifier.judge(stage, &refusal.reply, &hop.provider).class
-            == BounceClass::Greylisted
-    {
-        permit.slot.record(Answer::Accepted(transaction.attempt()), began).await;
-        return None;
     }
     let addresses = active.job.sender.iter().chain([&active.job.recipient]);
     // Servers quote addresses, and a tenant can write "rate limited" into one.
@@ -166,6 +162,23 @@ impl Transaction<'_> {
         self.scopes.record(self.provider, &self.active.job, answer, self.began).await;
     }
 
+    /// Records a refusal during a block of the source. Returns whether it ends the block.
+    async fn record_probe(&self, stage: SmtpStage, reply: &Reply) -> bool {
+        let slot = &self.permit.slot;
+        let class = self.sender.judge.classifier.judge(stage, reply, self.provider).class;
+        match class {
+            // Each probe is a new recipient, so a server that greylists would never accept one.
+            BounceClass::Greylisted => {
+                slot.record(Answer::Accepted(self.attempt()), self.began).await
+            }
+            BounceClass::InvalidRecipient
+            | BounceClass::InactiveMailbox
+            | BounceClass::MailboxFull => {}
+            _ => slot.record_refused_tenant(&self.active.job.tenant),
+        }
+        class == BounceClass::Greylisted
+    }
+
     /// Records `refusal` for the job's scope of this `kind`. Returns whether it has one.
     async fn record_refusal(&self, kind: ScopeKind, refusal: Answer<'_>) -> bool {
         let Some(scope) = kind.of(self.provider, &self.active.job) else {
@@ -195,17 +208,14 @@ impl Transaction<'_> {
     }
 
     /// Whether a throttling reply may have been written by the tenant's own recipients.
-    fn may_be_tenants_limit(&self, limited: LimitKind, stage: SmtpStage) -> bool {
+    fn may_be_tenants_limit(&self, stage: SmtpStage) -> bool {
         let job = &self.active.job;
         let path = &self.permit.target.path;
         let refusals = &self.sender.hosted_refusals;
         stage.knows_the_recipient()
             && !self.is_relayed
             && !routing::is_own_domain(job.destination().as_str(), self.mx_host)
-            && match limited {
-                LimitKind::Connections => refusals.record_tenant_refusal(path, &job.tenant),
-                _ => refusals.record_tenant_limit(path, &job.tenant),
-            }
+            && refusals.record_tenant_limit(path, &job.tenant)
     }
 
     /// Records a throttling reply. Returns whether it limits a scope.
@@ -215,7 +225,7 @@ impl Transaction<'_> {
         if self.may_be_customers_limit(limited, stage, reply) {
             return self.record_refusal(ScopeKind::RecipientDomain, too_fast).await;
         }
-        if limited == LimitKind::SendingDomain || self.may_be_tenants_limit(limited, stage) {
+        if limited == LimitKind::SendingDomain || self.may_be_tenants_limit(stage) {
             return self.record_refusal(ScopeKind::SendingDomain, too_fast).await;
         }
         self.sender.host_health.record_limit(target);

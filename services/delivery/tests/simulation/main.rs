@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use crate::world::World;
 
 /// The worlds of `make test`, unless `SIMULATION_SEEDS` names others. They take little CPU, and have different shapes.
-const SEEDS: [u64; 11] = [91, 79, 4, 9, 13, 38, 58, 71, 110, 154, 170];
+const SEEDS: [u64; 12] = [60, 91, 79, 4, 9, 13, 38, 58, 71, 110, 154, 170];
 
 /// Each world runs in a process of its own, which is this test again, on the simulated kernel.
 #[test]
