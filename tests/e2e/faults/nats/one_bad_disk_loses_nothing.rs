@@ -11,11 +11,13 @@ use serde_json::{Value, json};
 use tests::{Books, Cluster, PATIENCE, Setup, eventually, keyed, submit_stubbornly};
 
 use crate::PROGRAM;
+use crate::support::drained::drained;
 use crate::support::servers::{self, Damage};
 use crate::support::under_fire::{balanced, read_stubbornly};
 
 /// For each of ready mail, scheduled mail, and mail during the replacement.
 const MESSAGES: usize = 150;
+const SINGLE_MESSAGES: usize = 6;
 const VICTIM: usize = 1;
 
 #[tokio::test]
@@ -58,17 +60,20 @@ async fn a_server_that_cannot_write_stops_no_mail() -> anyhow::Result<()> {
     let leader = info["cluster"]["leader"].as_str().context("the consumer has no leader")?;
     let server = cluster.stack()?.nats().iter().find(|server| server.name() == leader);
     let store = server.context("the leader is unknown")?.store();
-    std::fs::remove_dir_all(store.join("jetstream/$G/streams/T-h0"))?;
 
     let api = cluster.api(0)?;
     let mut books = Books::default();
-    // The server fails when it needs a new file, as it does after the stream was empty.
-    for (number, name) in ["first", "second"].into_iter().enumerate() {
-        submit_stubbornly(&api, letters(name), |answer| books.accepted(answer.response)).await?;
-        read_stubbornly(&mut books, (number + 1) * MESSAGES, &api).await?;
+    // One by one: the server needs a new file whenever the stream has become empty.
+    for (number, letter) in letters("single").take(SINGLE_MESSAGES).enumerate() {
+        if number == 2 {
+            std::fs::rename(store.join("jetstream"), store.join("lost"))?;
+        }
+        submit_stubbornly(&api, [letter], |answer| books.accepted(answer.response)).await?;
+        read_stubbornly(&mut books, number + 1, &api).await?;
+        drained(cluster.nats_url()?).await?;
     }
     assert_eq!(servers::found_damaged(&cluster).await?, [leader]);
-    balanced(&books, &cluster, 2 * MESSAGES)?;
+    balanced(&books, &cluster, SINGLE_MESSAGES)?;
     cluster.finish().await
 }
 
