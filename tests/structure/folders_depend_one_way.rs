@@ -37,7 +37,7 @@ const DELIVERY: Arrows = &[
     ("judge",      "cache"),
     ("config",     "judge"),
     ("window",     ""),
-    ("job",        "judge window"),
+    ("job",        "cache judge window"),
     ("message",    "cache judge"),
     ("limiter",    "config job"),
     ("connect",    "cache judge config"),

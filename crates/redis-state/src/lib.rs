@@ -25,7 +25,6 @@ mod keys;
 mod last_use;
 mod link;
 mod pending_writes;
-mod pipelining;
 mod poison_guard;
 mod quota;
 mod recent;

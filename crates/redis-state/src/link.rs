@@ -5,6 +5,8 @@
 //! used, because it keeps a connection with errors other than I/O (a changed password, a promoted
 //! replica) forever.
 
+mod pipelining;
+
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -12,8 +14,8 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, Pipeline, RedisError, RedisResult};
 use tokio::time::{Instant, timeout};
 
+use self::pipelining::AutoPipeline;
 use crate::pending_writes::PendingWrites;
-use crate::pipelining::AutoPipeline;
 use crate::{Address, RedisStateError, Settings};
 
 /// Requests that may wait to be written; the default of 50 makes bursts queue behind each other.
@@ -29,7 +31,7 @@ pub(crate) struct Link {
     state: Mutex<State>,
     dialling: tokio::sync::Mutex<()>,
     pending_writes: PendingWrites,
-    pub(crate) auto_pipeline: AutoPipeline,
+    auto_pipeline: AutoPipeline,
 }
 
 /// A connection with its generation, so that a late failure does not close a newer connection.

@@ -34,7 +34,6 @@ use self::session_count::{ConnectLimit, SessionState, Sessions};
 use self::source_choice::SourceChoice;
 use crate::config::Transport;
 use crate::job::ActiveJob;
-use crate::limiter::Limiter;
 use crate::sources::pools::{ActivePool, Placement};
 
 /// The fixed cost of a message, in bytes. Tenants get equal shares of a site by the sum of this and the sizes.
@@ -139,14 +138,13 @@ impl Site {
         sources: Vec<SiteSource>,
         transport: Transport,
         large: usize,
-        limiter: &Limiter,
     ) -> Self {
         let Placement { route, pool, .. } = placement;
         let choice = SourceChoice::new(
             sources.iter().map(|one| (one.weight, one.limits().messages_per_connection())),
         );
         Self {
-            causes: Causes::of(&route, &sources, transport, limiter),
+            causes: Causes::of(route.site(), &sources, transport),
             large,
             route,
             pool,

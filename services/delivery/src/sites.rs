@@ -201,13 +201,14 @@ impl Sites {
             SiteSource {
                 active_source: Arc::clone(active_source),
                 weight: *weight,
+                is_provider_known: self.limiter().knows(provider),
                 limits: self.limiter().of(&path).into(),
                 path,
             }
         };
         let sources = placement.pool.members.iter().map(source).collect();
         self.metrics().expect_mail_for(provider);
-        Site::new(placement, sources, transport, self.window / LARGE_PART, self.limiter())
+        Site::new(placement, sources, transport, self.window / LARGE_PART)
     }
 
     fn try_add_session(&self, site: &Site) -> bool {

@@ -6,7 +6,6 @@
 //! worker is short of CPU: moving them would only add work (ADR 56).
 
 use queue::{Tag, WaitReason};
-use routing::Route;
 use tokio::time::Instant;
 
 use super::claim::SiteSource;
@@ -14,7 +13,6 @@ use super::worker_waits::Bottleneck;
 use super::{Site, State};
 use crate::config::Transport;
 use crate::job::ActiveJob;
-use crate::limiter::Limiter;
 use crate::window::PATIENCE;
 
 /// The waitlist causes for a site's jobs, from the narrowest destination to the widest.
@@ -31,13 +29,7 @@ pub(super) struct Causes {
 }
 
 impl Causes {
-    pub(super) fn of(
-        route: &Route,
-        sources: &[SiteSource],
-        transport: Transport,
-        limiter: &Limiter,
-    ) -> Self {
-        let site = route.site();
+    pub(super) fn of(site: &routing::Site, sources: &[SiteSource], transport: Transport) -> Self {
         let paths: Vec<_> = sources.iter().map(|one| &one.path).collect();
         let names: Vec<_> = sources.iter().map(|one| one.active_source.name()).collect();
         let provider =
@@ -45,7 +37,7 @@ impl Causes {
         Self {
             site: WaitReason::Destination(Tag::of(&("site", site.as_str(), transport, &paths))),
             provider: [false, true].map(provider),
-            is_provider_known: limiter.knows(route.provider()),
+            is_provider_known: sources.iter().any(|one| one.is_provider_known),
             pool: WaitReason::Destination(Tag::of(&("pool", names))),
         }
     }

@@ -14,6 +14,8 @@ use crate::sources::active_source::ActiveSource;
 pub(crate) struct SiteSource {
     pub(crate) active_source: Arc<ActiveSource>,
     pub(crate) weight: u32,
+    /// Whether the provider is built in or configured.
+    pub(crate) is_provider_known: bool,
     /// The path of the site's mail from this source.
     pub(crate) path: Path,
     /// The path's ceilings and starting values. They are refreshed every second.

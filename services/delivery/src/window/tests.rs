@@ -156,6 +156,8 @@ async fn mail_to_new_domains_goes_on_although_stalled_sessions_hold_all_admissio
         job.admit(flow.clone(), &tenant, Duration::ZERO).await.is_ok().then_some(job)
     };
     let _buffered = fill(&window, &key("acme", WaitReason::Connection));
+    // Its waitlist has emptied, so only the stalled sessions count.
+    (0..3).for_each(|_| window.measure());
     let mut stalled: Vec<_> =
         std::iter::from_fn(|| unconstrained(admit()).now_or_never()?).collect();
     stalled.iter().for_each(|job| job.stall(&tenant));

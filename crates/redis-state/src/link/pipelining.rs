@@ -11,7 +11,7 @@ use redis::{FromRedisValue, Pipeline, Value};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::link::Link;
+use super::Link;
 use crate::{History, RedisStateError};
 
 /// A pipeline is sent when it has this many requests, or when the first has waited this long.
@@ -22,7 +22,7 @@ type Request = (Pipeline, oneshot::Sender<Value>);
 
 /// The requests that wait for the next pipeline.
 #[derive(Default)]
-pub(crate) struct AutoPipeline {
+pub(super) struct AutoPipeline {
     is_on: AtomicBool,
     /// The pipeline's number, and its requests.
     next: Mutex<(u64, Vec<Request>)>,
