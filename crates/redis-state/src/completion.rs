@@ -35,10 +35,10 @@ impl History {
         set.arg("NX").arg("GET");
         let mut write = redis::pipe();
         write.atomic().add_command(set);
-        write.del(self.inner.keys.send_lock(job));
-        let marked: Result<(Option<Bytes>, bool), _> = self.inner.link.run_pipelined(&write).await;
+        write.del(self.inner.keys.send_lock(job)).ignore();
+        let marked: Result<(Option<Bytes>,), _> = self.inner.link.run(&write).await;
         let recent = &self.inner.recent;
-        if let Ok((Some(earlier), _)) = marked {
+        if let Ok((Some(earlier),)) = marked {
             recent.set(job, earlier.clone());
             return Ok(Some(earlier));
         }

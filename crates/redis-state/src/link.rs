@@ -5,8 +5,6 @@
 //! used, because it keeps a connection with errors other than I/O (a changed password, a promoted
 //! replica) forever.
 
-mod pipelining;
-
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -14,7 +12,6 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, Pipeline, RedisError, RedisResult};
 use tokio::time::{Instant, timeout};
 
-use self::pipelining::AutoPipeline;
 use crate::pending_writes::PendingWrites;
 use crate::{Address, RedisStateError, Settings};
 
@@ -31,7 +28,6 @@ pub(crate) struct Link {
     state: Mutex<State>,
     dialling: tokio::sync::Mutex<()>,
     pending_writes: PendingWrites,
-    auto_pipeline: AutoPipeline,
 }
 
 /// A connection with its generation, so that a late failure does not close a newer connection.
@@ -66,7 +62,6 @@ impl Link {
             state: Mutex::default(),
             dialling: tokio::sync::Mutex::default(),
             pending_writes: PendingWrites::default(),
-            auto_pipeline: AutoPipeline::default(),
         })
     }
 

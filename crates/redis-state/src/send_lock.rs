@@ -29,7 +29,7 @@ impl History {
         first.cmd("SET").arg(&keys[0]).arg(&inner.process);
         first.arg("NX").arg("PX").arg(milliseconds(ttl));
         first.cmd("EXISTS").arg(&keys[1]);
-        if let Ok((true, has_ended)) = inner.link.run_pipelined::<(bool, bool)>(&first).await {
+        if let Ok((true, has_ended)) = inner.link.run::<(bool, bool)>(&first).await {
             return Ok(!has_ended);
         }
         let mut acquire = redis::pipe();

@@ -19,7 +19,7 @@ mod worker_steps;
 use std::time::Duration;
 
 use classify::SmtpStage;
-use fair_queue::{FairPermit, Flow};
+use fair_queue::FairPermit;
 use model::{EventKind, Timestamp};
 use throttle::{Limits, SlotGuard};
 use tokio::sync::oneshot;
@@ -388,8 +388,6 @@ async fn prepare_or_dispose(
     mut active: ActiveJob,
 ) -> Option<Outgoing> {
     active.times.taken = Some(sender.clock.now());
-    let flow = Flow { is_proven: true, ..active.flow() };
-    sender.settler.history.set_auto_pipelining(sender.cpu.is_contended(&flow));
     match sender.cpu.prepare(cpu, Outgoing::prepare(sender, site, encoding, active)).await {
         Ok(outgoing) => Some(outgoing),
         Err(Unsendable { active, disposition }) => {

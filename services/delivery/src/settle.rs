@@ -147,8 +147,6 @@ impl Settler {
         let mut final_ttl = Some(active.duplicate_risk().completion_ttl(lifetime));
         match self.history.mark_done(job, &completion.event, ttl).await {
             Ok(None) => {}
-            // The write was repeated.
-            Ok(Some(earlier)) if earlier == completion.event => {}
             Ok(Some(earlier)) => {
                 tracing::info!(%job, "job had ended before, keeping its first outcome");
                 completion.event = earlier.to_vec();

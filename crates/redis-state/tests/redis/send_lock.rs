@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use model::JobId;
 
 use crate::entries::history;
@@ -37,28 +36,6 @@ async fn the_send_lock_of_an_ended_job_is_refused() {
     one.mark_done(job, b"delivered", Duration::from_secs(60)).await.unwrap();
     assert!(!one.acquire_send_lock(job, TTL).await.unwrap());
     assert!(!another.acquire_send_lock(job, TTL).await.unwrap());
-}
-
-#[tokio::test]
-async fn jobs_share_requests_and_each_gets_its_own_reply() {
-    let server = RedisServer::start();
-    let one = history(&server);
-    let another = history(&server);
-    let jobs = [(); 100].map(|()| JobId::fresh());
-    assert!(another.acquire_send_lock(jobs[17], TTL).await.unwrap());
-    another.mark_done(jobs[99], b"bounced", TTL).await.unwrap();
-
-    one.set_auto_pipelining(true);
-    let locks = join_all(jobs.map(|job| one.acquire_send_lock(job, TTL))).await;
-    let earlier = join_all(jobs.map(|job| one.mark_done(job, b"delivered", TTL))).await;
-    for (number, (lock, earlier)) in locks.into_iter().zip(earlier).enumerate() {
-        assert_eq!(lock.unwrap(), number != 17 && number != 99, "{number}");
-        assert_eq!(earlier.unwrap(), (number == 99).then(|| "bounced".into()), "{number}");
-    }
-    let statistics: String = server.run("INFO commandstats").await;
-    let (_, transactions) = statistics.split_once("cmdstat_exec:calls=").unwrap();
-    let transactions: u32 = transactions.split(',').next().unwrap().parse().unwrap();
-    assert!(transactions < 30, "{transactions}");
 }
 
 #[tokio::test]
