@@ -35,9 +35,9 @@ impl<T> FairQueue<T> {
         self.len == 0
     }
 
-    /// Whether `flow` has an item.
-    pub fn contains(&self, flow: &Flow) -> bool {
-        self.flows.contains_key(flow)
+    /// The number of items of `flow`.
+    pub(crate) fn len_of(&self, flow: &Flow) -> usize {
+        self.flows.get(flow).map_or(0, VecDeque::len)
     }
 
     /// Appends `item` to its flow. Tenants are served equally by total `cost`.
@@ -71,7 +71,7 @@ impl<T> FairQueue<T> {
     }
 
     /// Removes the first item of `flow`, and charges its cost to the flow.
-    pub fn pop_from(&mut self, flow: &Flow) -> Option<T> {
+    pub(crate) fn pop_from(&mut self, flow: &Flow) -> Option<T> {
         let items = self.flows.get_mut(flow)?;
         let (item, cost) = items.pop_front()?;
         if items.is_empty() {

@@ -79,9 +79,13 @@ impl FairSemaphore {
         })
     }
 
-    /// Whether a request of `flow` is queued.
-    pub fn has_waiters(&self, flow: &Flow) -> bool {
-        self.0.lock().waiters.contains(flow)
+    /// Whether `flow` has so many requests queued that more would get it no more permits. Permits come back in bursts,
+    /// so a flow loses turns to longer queues until its own covers its share of a burst.
+    pub fn is_backlogged(&self, flow: &Flow) -> bool {
+        let state = self.0.lock();
+        let queued = state.waiters.len_of(flow);
+        let burst = state.waiters.len().min(state.unreserved() as usize);
+        queued > 0 && queued * state.waiters.firsts().count() >= burst
     }
 
     fn grant(&self) {
@@ -177,6 +181,21 @@ mod tests {
             small.pop();
         }
         assert!(large.now_or_never().is_some());
+    }
+
+    #[test]
+    fn a_short_queue_is_no_backlog_beside_a_long_one() {
+        for (long, short, expected) in [(0, 1, true), (100, 1, false), (100, 16, true)] {
+            let semaphore = FairSemaphore::new(48);
+            let _held = [("acme", 16), ("shop", 16)]
+                .map(|(tenant, amount)| semaphore.try_acquire(flow(tenant), amount).unwrap());
+            let tenants =
+                std::iter::repeat_n("acme", long).chain(std::iter::repeat_n("shop", short));
+            let mut queued =
+                Vec::from_iter(tenants.map(|it| semaphore.acquire(flow(it), 1).boxed()));
+            assert!(queued.iter_mut().all(|request| request.now_or_never().is_none()));
+            assert_eq!(semaphore.is_backlogged(&flow("shop")), expected, "{long} and {short}");
+        }
     }
 
     #[test]

@@ -212,7 +212,7 @@ impl Sites {
     }
 
     fn try_add_session(&self, site: &Site) -> bool {
-        site.try_add_session(|flow| self.sender.cpu.is_contended(flow))
+        site.try_add_session(|flow| self.sender.cpu.is_backlogged(flow))
     }
 
     fn open_session(&self, site: Arc<Site>) {

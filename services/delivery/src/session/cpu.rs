@@ -17,7 +17,8 @@ use crate::site::Site;
 use crate::site::session_count::SessionState;
 
 /// The messages that are prepared at once, for each thread. They also wait for Redis, so one would be too few.
-const MESSAGES_PER_THREAD: u64 = 24;
+/// With many more, the 20 connections to one site could not use their share.
+const MESSAGES_PER_THREAD: u64 = 12;
 /// A step that takes longer waits for something other than the CPU, and gives its permit back.
 const MAX_HOLD: Duration = Duration::from_millis(500);
 
@@ -33,9 +34,9 @@ impl Cpu {
         Self { permits: FairSemaphore::new(MESSAGES_PER_THREAD * threads), tasks }
     }
 
-    /// Whether `flow` has used up its share, so that its sessions queue for permits.
-    pub(crate) fn is_contended(&self, flow: &Flow) -> bool {
-        self.permits.has_waiters(flow)
+    /// Whether so many sessions of `flow` queue for permits that it gets its full share.
+    pub(crate) fn is_backlogged(&self, flow: &Flow) -> bool {
+        self.permits.is_backlogged(flow)
     }
 
     /// Waits for a permit in the flow of the site's next job, or in that of the session's `current`
