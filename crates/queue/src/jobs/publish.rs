@@ -6,7 +6,7 @@ pub(crate) mod ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::jetstream::{self, publish::PublishAck};
+use async_nats::jetstream;
 use backon::Retryable as _;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -18,7 +18,7 @@ use self::ready::ReadyJob;
 use super::pull::consumer;
 use super::waiting::find::TicketIndexes;
 use super::waiting::store::{self, NewWait};
-use crate::nats::commit::{self, Entry};
+use crate::nats::commit::{self, Entry, publish_one};
 use crate::nats::group::{Committed, Group};
 use crate::{Lane, LaneMap, QueueError, Stage};
 
@@ -148,7 +148,7 @@ impl Publisher {
         tracing::debug!(%error, messages = messages.len(), "batch not stored, publishing each message again");
         let publishing = messages.iter().map(async |message| {
             match self.publish(message.clone()).await {
-                Ok(_) => Committed::Stored,
+                Ok(()) => Committed::Stored,
                 // A single job may fit although the batch does not. If not, it gets its own error.
                 Err(again) if !error.is_transient() && !again.is_transient() => {
                     Committed::RetryAlone
@@ -160,18 +160,10 @@ impl Publisher {
     }
 
     /// Publishes `entry`. Retries a few times after transient errors.
-    pub(crate) async fn publish(&self, entry: Entry) -> Result<PublishAck, QueueError> {
-        (|| self.publish_once(entry.clone()))
+    pub(crate) async fn publish(&self, entry: Entry) -> Result<(), QueueError> {
+        (|| publish_one(&self.jetstream, &entry))
             .retry(RETRY_DELAYS.into_iter())
             .when(QueueError::is_transient)
             .await
-    }
-
-    pub(crate) async fn publish_once(&self, entry: Entry) -> Result<PublishAck, QueueError> {
-        let acknowledged = self
-            .jetstream
-            .publish_with_headers(entry.subject, entry.headers, entry.payload)
-            .await?;
-        Ok(acknowledged.await?)
     }
 }

@@ -63,7 +63,7 @@ impl Publisher {
             Committed::Stored => Ok(()),
             // The job may be stored in a batch. Then the stream could not deduplicate a retry.
             Committed::Unknown if ready.batching == Batching::Allowed => Err(QueueError::NotKnown),
-            Committed::RetryAlone | Committed::Unknown => self.publish(ready.entry).await.map(drop),
+            Committed::RetryAlone | Committed::Unknown => self.publish(ready.entry).await,
         }
     }
 
@@ -120,6 +120,6 @@ impl Requeuer {
         job.headers.insert(REPEATED, "1");
         let _permit = self.publisher.single_publish_permits.acquire().await;
         let stored = tokio::time::timeout(REQUEUE_TIMEOUT, self.publisher.publish(job)).await;
-        stored.unwrap_or(Err(QueueError::NotKnown)).map(drop)
+        stored.unwrap_or(Err(QueueError::NotKnown))
     }
 }

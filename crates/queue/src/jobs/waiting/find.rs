@@ -59,7 +59,7 @@ impl Publisher {
         };
         let own =
             TicketEntry::new(&message.subject, message.jobs.iter().filter(|(id, _)| *id == job.id));
-        waitlists.wake(&message.waitlist, vec![own]).await
+        waitlists.wake(&message.waitlist.tenant, vec![own]).await
     }
 
     /// Removes a waiting job that has its own message. A job in a batch stays, and is skipped later

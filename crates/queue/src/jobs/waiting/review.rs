@@ -54,7 +54,7 @@ impl Publisher {
             }));
         }
         let storing = stream::iter(requests).map(|request| self.publish(request));
-        storing.buffer_unordered(CONCURRENCY).map_ok(drop).try_collect().await
+        storing.buffer_unordered(CONCURRENCY).try_collect().await
     }
 }
 
@@ -93,14 +93,22 @@ impl Waitlists {
         // Later tickets list jobs that a worker has checked in the meantime. If they were included,
         // the review might never end.
         let info = self.stream().await?.get_info().await.map_err(QueueError::from_request)?;
-        let mut tickets = Box::pin(self.tickets_of(tenant.as_str()));
-        while let Some((waitlist, ticket)) = tickets.try_next().await? {
-            if ticket.first().is_some_and(|listed| listed.sequence > info.state.last_sequence) {
-                break;
-            }
+        let end = info.state.last_sequence;
+        let entries = self
+            .tickets_of(tenant.as_str())
+            .try_take_while(|(_, ticket)| future::ok(ticket.iter().all(|it| it.sequence <= end)))
             // Jobs that are due will be promoted anyway.
-            if waitlist.until > SystemClock.now() {
-                self.review_ticket(&waitlist, &ticket, &requests, &wakes).await?;
+            .try_filter(|(waitlist, _)| future::ready(waitlist.until > SystemClock.now()))
+            .map_ok(|(Waitlist { cause, .. }, ticket)| {
+                stream::iter(ticket).map(move |listed| Ok::<_, QueueError>((cause, listed)))
+            });
+        // A deferred job often has a ticket of its own, so a chunk spans tickets.
+        let mut chunks = entries.try_flatten().try_chunks(CONCURRENCY).boxed();
+        while let Some(chunk) = chunks.try_next().await.map_err(|error| error.1)? {
+            let reviewing = chunk.into_iter().map(|entry| self.to_wake(entry, &requests, &wakes));
+            let woken = Vec::from_iter(try_join_all(reviewing).await?.into_iter().flatten());
+            if !woken.is_empty() {
+                self.wake(tenant, woken).await?;
             }
         }
         for (subject, last) in served {
@@ -109,39 +117,25 @@ impl Waitlists {
         Ok(())
     }
 
-    async fn review_ticket<Wakes: Future<Output = bool>>(
+    /// Those of the `listed` jobs for which `wakes` is true, if there are any.
+    async fn to_wake<Wakes: Future<Output = bool>>(
         &self,
-        waitlist: &Waitlist,
-        ticket: &[TicketEntry],
+        (cause, listed): (WaitReason, TicketEntry),
         requests: &[(u64, Bytes)],
         wakes: &impl Fn(Review) -> Wakes,
-    ) -> Result<(), QueueError> {
-        let mut woken = Vec::new();
-        for chunk in ticket.chunks(CONCURRENCY) {
-            let loaded =
-                try_join_all(chunk.iter().map(|listed| self.load(&listed.subject))).await?;
-            let reviewing = chunk.iter().zip(loaded).map(async |(listed, message)| {
-                let message = message.filter(|message| message.matches_entry(listed))?;
-                let later = requests.iter().filter(|(sequence, _)| *sequence > listed.sequence);
-                let notes: Arc<[Bytes]> = later.map(|(_, note)| note.clone()).collect();
-                let review = |(_, payload): &(JobId, Bytes)| {
-                    wakes(Review {
-                        payload: payload.clone(),
-                        cause: waitlist.cause,
-                        notes: Arc::clone(&notes),
-                    })
-                };
-                let answers = join_all(message.jobs.iter().map(review)).await;
-                let chosen = message
-                    .jobs
-                    .iter()
-                    .zip(answers)
-                    .filter_map(|(job, wakes)| wakes.then_some(job));
-                Some(TicketEntry::new(&message.subject, chosen))
-                    .filter(|listed| !listed.jobs.is_empty())
-            });
-            woken.extend(join_all(reviewing).await.into_iter().flatten());
-        }
-        if woken.is_empty() { Ok(()) } else { self.wake(waitlist, woken).await }
+    ) -> Result<Option<TicketEntry>, QueueError> {
+        let loaded = self.load(&listed.subject).await?;
+        let Some(message) = loaded.filter(|message| message.matches_entry(&listed)) else {
+            return Ok(None);
+        };
+        let later = requests.iter().filter(|(sequence, _)| *sequence > listed.sequence);
+        let notes: Arc<[Bytes]> = later.map(|(_, note)| note.clone()).collect();
+        let review = |(_, payload): &(JobId, Bytes)| {
+            wakes(Review { payload: payload.clone(), cause, notes: Arc::clone(&notes) })
+        };
+        let answers = join_all(message.jobs.iter().map(review)).await;
+        let chosen =
+            message.jobs.iter().zip(answers).filter_map(|(job, wakes)| wakes.then_some(job));
+        Ok(Some(TicketEntry::new(&message.subject, chosen)).filter(|it| !it.jobs.is_empty()))
     }
 }

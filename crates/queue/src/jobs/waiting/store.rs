@@ -149,7 +149,7 @@ impl Publisher {
         listed: Vec<TicketEntry>,
     ) -> Result<(), QueueError> {
         let ticket = ticket::encode(lane.ticket_subject(class, waitlist), &listed);
-        self.publish(ticket).await.map(drop)
+        self.publish(ticket).await
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_nats::jetstream::message::StreamMessage;
 use async_nats::jetstream::stream::Stream;
 use futures_util::{Stream as Items, TryStreamExt as _, stream};
-use model::{Class, Clock as _, SystemClock, Timestamp};
+use model::{Class, Clock as _, SystemClock, Tenant, Timestamp};
 use tokio::time::Instant;
 
 use super::message::WaitingMessage;
@@ -159,10 +159,10 @@ impl Waitlists {
     /// queuing.
     pub(super) async fn wake(
         &self,
-        waitlist: &Waitlist,
+        tenant: &Tenant,
         listed: Vec<TicketEntry>,
     ) -> Result<(), QueueError> {
-        let now = Waitlist::new(&waitlist.tenant, WaitReason::Time, Timestamp::UNIX_EPOCH);
+        let now = Waitlist::new(tenant, WaitReason::Time, Timestamp::UNIX_EPOCH);
         self.publisher.list_on(self.lane, self.class, &now, listed).await
     }
 }
