@@ -1,4 +1,4 @@
-//! Acknowledges settled jobs in batches, per stream, about once a second.
+//! Acknowledges settled jobs in batches, per stream, about once a second, or sooner for backpressure.
 //!
 //! If streams have replicas, servers replicate acknowledgements that arrive together in one step,
 //! and the reply to the last one confirms the whole group. Invariant: a job is acknowledged only
@@ -18,12 +18,14 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use model::Timestamp;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::nats::connection::{Connection, Connections};
 
 /// How often acknowledgements are sent.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Replaces the interval while a caller is blocked until its acknowledgement is confirmed.
+const HURRIED_INTERVAL: Duration = Duration::from_millis(100);
 /// Shortens the interval if `ack_wait` is short, so that settled jobs are not redelivered.
 const MIN_ROUNDS_PER_ACK_WAIT: u32 = 4;
 /// How long to wait for the client's flush at shutdown.
@@ -109,6 +111,7 @@ pub(crate) struct Acks {
     connections: Connections,
     streams: Arc<Mutex<HashMap<Arc<str>, Arc<PulledStream>>>>,
     interval: Duration,
+    hurry: Arc<Notify>,
 }
 
 impl Acks {
@@ -118,6 +121,7 @@ impl Acks {
             connections,
             streams: Arc::default(),
             interval: INTERVAL.min(ack_wait / MIN_ROUNDS_PER_ACK_WAIT),
+            hurry: Arc::default(),
         }
     }
 
@@ -139,14 +143,25 @@ impl Acks {
         settled.push(PendingAck { delivery, confirmation });
     }
 
+    /// Makes the next round begin within [`HURRIED_INTERVAL`].
+    pub(crate) fn hurry(&self) {
+        self.hurry.notify_one();
+    }
+
     /// Sends the queued acknowledgements at every interval. A slow stream does not block others.
     pub(crate) async fn run(self) {
         let mut rounds = tokio::time::interval(self.interval);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut in_flight = FuturesUnordered::new();
+        let mut is_hurried = false;
         loop {
             tokio::select! {
+                () = self.hurry.notified(), if !is_hurried => {
+                    is_hurried = true;
+                    rounds.reset_after(HURRIED_INTERVAL);
+                }
                 _ = rounds.tick() => {
+                    is_hurried = false;
                     let settled = self.take_settled();
                     in_flight.extend(settled.map(|settled| self.acknowledge(settled)));
                 }

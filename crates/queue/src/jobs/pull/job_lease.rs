@@ -125,7 +125,7 @@ impl JobLease {
     }
 
     /// Whether all other jobs of the same message are settled.
-    pub fn is_last(&self) -> bool {
+    fn is_last(&self) -> bool {
         self.message.unsettled.load(Ordering::Acquire) == 1
     }
 
@@ -170,6 +170,7 @@ impl JobLease {
     /// too late.
     pub async fn settle_with_backpressure(self) {
         if self.is_last() {
+            self.message.lease.acks().hurry();
             let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, self.settle_and_wait()).await;
         } else {
             self.acknowledge_later();
