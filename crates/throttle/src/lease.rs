@@ -2,7 +2,7 @@
 //!
 //! A token can be used up to `validity` after Redis granted it. So in a time `w`, a path sends what
 //! Redis granted in `w + validity`: at most `capacity + rate * (w + validity)`. With
-//! `validity * rate <= chunk` and `capacity = burst - chunk`, this is at most `burst + rate * w`,
+//! `validity * rate <= reserve` and `capacity = burst - reserve`, this is at most `burst + rate * w`,
 //! with any number of workers. A token that is used at once needs no reserve, so a lease of one
 //! token leaves the whole burst in the bucket. The network delay of the response is not counted.
 
@@ -11,6 +11,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::Limits;
+
+/// Leased tokens are valid for this long, if the burst allows it. A path that is below its rate then needs few requests.
+const VALIDITY: Duration = Duration::from_millis(500);
 
 /// The parameters of a path's bucket and token leases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,14 +32,17 @@ impl LeaseTerms {
     /// Returns `None` if the rate is not limited.
     pub(crate) fn of(limits: &Limits, lease: Duration) -> Option<Self> {
         let interval = limits.rate()?.interval().max(Duration::from_nanos(1));
-        let in_lease = u32::try_from(lease.as_nanos() / interval.as_nanos()).unwrap_or(u32::MAX);
-        let chunk = in_lease.min(limits.burst() / 2).max(1);
-        let reserve = if chunk > 1 { chunk } else { 0 };
+        let tokens_in = |time: Duration| {
+            let tokens = u32::try_from(time.as_nanos() / interval.as_nanos()).unwrap_or(u32::MAX);
+            tokens.min(limits.burst() / 2)
+        };
+        let chunk = tokens_in(lease).max(1);
+        let reserve = if chunk > 1 { tokens_in(lease.max(VALIDITY)) } else { 0 };
         Some(Self {
             interval,
             capacity: limits.burst() - reserve,
             chunk,
-            validity: lease.min(interval.saturating_mul(chunk)),
+            validity: interval.saturating_mul(reserve).max(lease.min(interval)),
         })
     }
 }
@@ -119,6 +125,13 @@ mod tests {
                 prop_assert!(f64::from(terms.capacity) + leased <= f64::from(burst) + 1e-3);
             }
         }
+    }
+
+    #[test]
+    fn tokens_are_valid_for_longer_than_a_lease_lasts_at_the_full_rate() {
+        let limits = Limits::new(Some(Rate::per_second(100)), 1).with_burst(100);
+        let terms = LeaseTerms::of(&limits, Duration::from_millis(200)).unwrap();
+        assert_eq!((terms.chunk, terms.validity), (20, VALIDITY));
     }
 
     #[test]

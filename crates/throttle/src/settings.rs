@@ -13,8 +13,7 @@ pub struct Settings {
     pub worker: String,
     /// How long a slot outlives the last heartbeat of its worker. A heartbeat comes every third of it.
     pub slot_ttl: Duration,
-    /// How long leased tokens are valid, at most. A worker leases tokens for up to this time at
-    /// once.
+    /// A worker leases at most this time's worth of tokens at once.
     pub lease: Duration,
     /// The timeout of a Redis call, after which it falls back to the local share.
     pub deadline: Duration,
