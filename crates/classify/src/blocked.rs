@@ -43,7 +43,8 @@ impl Classifier {
                 Subject::SendingDomain
             }
             Reason::PolicyViolation
-                if refusal.stage == Some(SmtpStage::EndOfData) && !refusal.is_temporary() =>
+                if refusal.stage.is_some_and(SmtpStage::knows_the_recipient)
+                    && !refusal.is_temporary() =>
             {
                 Subject::Policy
             }
@@ -148,7 +149,8 @@ mod tests {
             (EndOfData, "550 5.7.1 [192.0.2.1] This message has been blocked", Some(Content)),
             (EndOfData, "554 5.7.1 [CS01] Message rejected due to local policy", Some(Policy)),
             (EndOfData, "554 5.7.9 Message not accepted for policy reasons", Some(Policy)),
-            (RcptTo, "550 5.7.1 Policy rejection on the target address", None),
+            (RcptTo, "550 5.7.1 Access denied", Some(Policy)),
+            (RcptTo, "450 4.7.1 Access denied", None),
             (MailFrom, "550 5.7.1 Access denied", Some(SendingDomain)),
             (Greeting, "554 Blocked", Some(Source)),
             (RcptTo, "554 Blocked", Some(SendingDomain)),
