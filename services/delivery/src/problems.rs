@@ -1,11 +1,11 @@
 //! Reports the problems that only a worker can see: rejected mail, and failures of its sources, its
 //! resolvers or its Redis connection (ADR 78).
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Path, Problem, Provider};
+use model::{Problem, Provider};
 use records::Problems;
 use records::problems::outcomes::OTHER_PROVIDERS;
 use records::problems::words::sentence;
@@ -20,6 +20,8 @@ use crate::settle::problem_detector::source_blocked;
 use crate::sources::pools::Pools;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// The most providers that the summary of a problem names.
+const MAX_NAMED: usize = 10;
 /// Resolvers that can resolve neither of these names count as broken.
 const PROBES: [&str; 2] = [".", "gmail.com"];
 
@@ -31,9 +33,7 @@ pub(crate) async fn report(intake: Arc<Intake>, dns: Records, problems: Problems
             let detected = intake.settler.detector.problems(intake.clock.now());
             let limiter = intake.sites.limiter();
             let pauses = pauses(limiter, &intake.settler.detector.blocking_providers());
-            let paused_paths = paused_paths(limiter);
-            let refusals = detected.into_iter().chain(pauses);
-            let refusals = refusals.map(|problem| with_all_providers(problem, &paused_paths));
+            let refusals = with_all_providers(detected, pauses);
             reporter.set(outages(&intake.sources.pools()).chain(refusals));
             sleep(INTERVAL).await;
         }
@@ -60,15 +60,19 @@ fn outages(pools: &Pools) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// A problem for each scope that is paused by a block, the widest scope first. A pause may affect
+/// A problem for each scope that is paused by a block, well-known providers and wide scopes first. A pause may affect
 /// too little of a tenant's mail to show in its outcomes. It is critical only at the `blocking` providers.
-fn pauses(limiter: &Limiter, blocking: &HashSet<Provider>) -> Vec<Problem> {
+fn pauses(limiter: &Limiter, blocking: &HashSet<Provider>) -> Vec<(Provider, Problem)> {
     let mut blocks = limiter.blocks();
-    blocks.sort_by_key(|(scope, _)| !matches!(scope, Scope::Tenant { mail: Mail::From(_), .. }));
+    blocks.sort_by_key(|(scope, _)| {
+        let is_sending_domain = matches!(scope, Scope::Tenant { mail: Mail::From(_), .. });
+        (!limiter.knows(scope.provider()), !is_sending_domain, scope.provider().clone())
+    });
     let problems = blocks.into_iter().filter_map(|(scope, learned)| {
         let (reply, _) = learned.cause?;
         let is_well_known = limiter.knows(scope.provider());
-        Some(match scope {
+        let provider = scope.provider().clone();
+        let problem = match scope {
             Scope::Path(path) => {
                 let problem = source_blocked(&path.provider, &path.source, &reply);
                 // Anybody's server can cause a pause, and so can three customers of a well-known provider.
@@ -81,29 +85,32 @@ fn pauses(limiter: &Limiter, blocking: &HashSet<Provider>) -> Vec<Problem> {
                 let effect = "That mail is paused. Single messages test the provider, and sending resumes when it accepts one.";
                 kinds::MAIL_NOT_ACCEPTED.about(subject, summary).effect(effect).of(tenant)
             }
-        })
+        };
+        Some((provider, problem))
     });
     problems.collect()
 }
 
-/// The blocked paths to well-known providers.
-fn paused_paths(limiter: &Limiter) -> Vec<Path> {
-    let paths = limiter.blocks().into_iter().filter_map(|(scope, _)| match scope {
-        Scope::Path(path) => Some(path),
-        Scope::Tenant { .. } => None,
-    });
-    paths.filter(|path| limiter.knows(&path.provider)).collect()
-}
-
-/// A blocked source has one problem, which quotes one provider. If several block it, this names them all.
-fn with_all_providers(mut problem: Problem, paused: &[Path]) -> Problem {
-    let of_source = paused.iter().filter(|path| path.source.as_str() == problem.subject);
-    let mut providers: Vec<_> = of_source.map(|path| path.provider.as_str()).collect();
-    if problem.kind == kinds::SOURCE_BLOCKED.name && providers.len() > 1 {
-        providers.sort_unstable();
-        problem.summary = format!("{} It is paused at {}.", problem.summary, providers.join(", "));
+/// The `detected` problems and those of the `pauses`. Pauses at several providers can share a problem, which quotes only
+/// one of them. Its summary then names the others, too.
+fn with_all_providers(detected: Vec<Problem>, pauses: Vec<(Provider, Problem)>) -> Vec<Problem> {
+    let mut problems = detected;
+    let mut providers: HashMap<String, Vec<Provider>> = HashMap::new();
+    for (provider, problem) in pauses {
+        let all = providers.entry(problem.id()).or_default();
+        if all.len() <= MAX_NAMED && !all.contains(&provider) {
+            all.push(provider);
+        }
+        problems.push(problem);
     }
-    problem
+    for problem in &mut problems {
+        if let Some(all) = providers.get(&problem.id()).filter(|all| all.len() > 1) {
+            let named = Vec::from_iter(all.iter().take(MAX_NAMED).map(Provider::as_str)).join(", ");
+            let more = if all.len() > MAX_NAMED { " and others" } else { "" };
+            problem.summary = format!("{} Mail is paused at {named}{more}.", problem.summary);
+        }
+    }
+    problems
 }
 
 /// Checks the resolvers after a failed lookup. The recipient's domain may be at fault, so this
@@ -144,16 +151,14 @@ mod tests {
 
     #[test]
     fn the_problem_of_a_source_names_all_providers_that_block_it() {
-        let path = |provider: &str, source: &str| Path {
-            provider: Provider::new(provider),
-            source: source.parse().unwrap(),
-        };
-        let paused = [path("yahoo", "eu-1"), path("google", "eu-1"), path("gmx", "eu-2")];
-        let summary = |path: &Path| {
-            with_all_providers(source_blocked(&path.provider, &path.source, "550 no"), &paused)
-                .summary
-        };
-        assert!(summary(&paused[0]).ends_with("550 no. It is paused at google, yahoo."));
-        assert!(summary(&paused[2]).ends_with("550 no."));
+        let pauses = [("google", "eu-1"), ("small.test", "eu-1"), ("gmx", "eu-2")];
+        let pauses = pauses.map(|(provider, source)| {
+            let provider = Provider::new(provider);
+            let problem = source_blocked(&provider, &source.parse().unwrap(), "550 no");
+            (provider, problem)
+        });
+        let problems = with_all_providers(Vec::new(), pauses.into());
+        assert!(problems[0].summary.ends_with("550 no. Mail is paused at google, small.test."));
+        assert!(problems[2].summary.ends_with("550 no."));
     }
 }
