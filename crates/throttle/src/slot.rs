@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use model::{Reply, Tenant, Timestamp};
+use model::{Domain, Reply, Tenant, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::learning::Seconds;
@@ -282,9 +282,10 @@ impl SlotGuard {
         throttle.inner.record(limiter, answer, began).await;
     }
 
-    /// Records that the provider has refused mail of `tenant`. From now on, a pause of the path holds that tenant.
-    pub fn record_refused_tenant(&self, tenant: &Tenant) {
-        self.slot.limiter.tracker().record_refused_tenant(tenant);
+    /// Records that the provider has refused mail of `tenant` to `domain`. From now on, a pause of the path holds
+    /// that mail. After a few domains, it holds all mail of the tenant.
+    pub fn record_refused_mail(&self, tenant: &Tenant, domain: &Domain) {
+        self.slot.limiter.tracker().refused_mail.record(tenant, domain);
     }
 
     /// Learns that the provider has refused this slot's connection as one too many. The slot is then void. Returns

@@ -1,7 +1,7 @@
 //! The interface of everything that competes for a path within one worker.
 
 use fair_queue::{Flow, Rank, RoundRobin};
-use model::{Class, Tenant};
+use model::{Class, Domain, Tenant};
 
 /// Something that opens connections and takes tokens on a path; in a worker, this is a site. Its pointer identifies
 /// it.
@@ -34,8 +34,9 @@ pub trait Waiter: Send + Sync {
     /// its next message.
     fn skip_bulk(&self) {}
 
-    /// The tenants whose mail it has. A pause does not hold a tenant until one of its own attempts has failed.
-    fn tenants(&self) -> Vec<Tenant> {
+    /// The tenant and the recipient domain of each flow's next message. A pause does not hold a tenant until its own
+    /// attempts have failed.
+    fn next_messages(&self) -> Vec<(Tenant, Domain)> {
         Vec::new()
     }
 }

@@ -416,8 +416,10 @@ impl Waiter for Site {
         self.lock().waiting.skip_bulk();
     }
 
-    fn tenants(&self) -> Vec<Tenant> {
-        self.lock().waiting.firsts().filter_map(|(flow, _)| flow.tenant.clone()).collect()
+    fn next_messages(&self) -> Vec<(Tenant, Domain)> {
+        let state = self.lock();
+        let jobs = state.waiting.firsts().map(|(_, first)| &first.active.job);
+        jobs.map(|job| (job.tenant.clone(), job.destination().clone())).collect()
     }
 }
 

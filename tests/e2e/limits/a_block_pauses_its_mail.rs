@@ -72,9 +72,18 @@ async fn a_blocked_source_is_paused_until_the_operator_resets_it() -> anyhow::Re
 }
 
 #[tokio::test]
-async fn a_pause_ends_if_the_provider_greylists_instead() -> anyhow::Result<()> {
-    let manners = "rcpt first 15: say 550 5.7.1 Your IP address is on our block list; rcpt: say 450 4.2.0 Greylisted";
-    let cluster = send_to(manners).await?;
+async fn a_sources_pause_ends_if_the_provider_greylists_instead() -> anyhow::Result<()> {
+    greylisting_ends_the_pause_for("550 5.7.1 Your IP address is on our block list").await
+}
+
+#[tokio::test]
+async fn a_sending_domains_pause_ends_if_the_provider_greylists_instead() -> anyhow::Result<()> {
+    greylisting_ends_the_pause_for("550 5.7.23 SPF validation failed").await
+}
+
+async fn greylisting_ends_the_pause_for(block: &str) -> anyhow::Result<()> {
+    let cluster =
+        send_to(&format!("rcpt first 15: say {block}; rcpt: say 450 4.2.0 Greylisted")).await?;
     // As probes, these attempts would take over half an hour.
     eventually("the pause ends", PATIENCE, async || {
         Ok((cluster.ledger()?.len() >= MESSAGES * 2 / 3).then_some(()))

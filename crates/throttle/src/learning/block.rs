@@ -4,15 +4,18 @@
 //! none. Anybody can provoke rejections for their own mailbox or domain, so the rejections must
 //! also come from several independent parties, called *witnesses*.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::AddAssign;
 
-use model::{Address, Class};
+use model::{Address, Class, Domain, Tenant};
 use serde::{Deserialize, Serialize};
 
 /// A block needs this many refusals in a row, from this many witnesses.
 pub(super) const MIN_REFUSALS: u32 = 10;
 const MIN_WITNESSES: u32 = 3;
+/// Once the provider has refused this many tenants in a row, a pause holds all others, too.
+const MAX_REFUSED_TENANTS: usize = 10;
 
 /// The party that could have caused a rejection. Rejections with the same witness are not
 /// independent evidence.
@@ -62,6 +65,29 @@ impl AddAssign for Streak {
     }
 }
 
+/// The recipient domains at which each tenant's mail has failed in this worker, since the provider last accepted any.
+///
+/// A pause holds only the mail that this covers, because a tenant can provoke one with domains that it hosts at the
+/// provider, and can have other tenants send to them.
+#[derive(Debug, Default)]
+pub(crate) struct RefusedMail(BTreeMap<Tenant, BTreeSet<Domain>>);
+
+impl RefusedMail {
+    pub(crate) fn record(&mut self, tenant: &Tenant, domain: &Domain) {
+        if !self.covers(tenant, domain) {
+            self.0.entry(tenant.clone()).or_default().insert(domain.clone());
+        }
+    }
+
+    /// Whether mail of `tenant` to `domain` can be expected to be refused.
+    pub(crate) fn covers(&self, tenant: &Tenant, domain: &Domain) -> bool {
+        self.0.len() >= MAX_REFUSED_TENANTS
+            || self.0.get(tenant).is_some_and(|domains| {
+                domains.len() >= MIN_WITNESSES as usize || domains.contains(domain)
+            })
+    }
+}
+
 /// The bit that stands for `value` in a set of 64 bits.
 pub(super) fn bit(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -71,7 +97,7 @@ pub(super) fn bit(value: &impl Hash) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use model::{Path, Provider, Rate, Reply, Tenant};
+    use model::{Path, Provider, Rate, Reply};
 
     use super::*;
     use crate::learning::tracker::{Answer, Attempt, Tracker};
@@ -171,30 +197,55 @@ mod tests {
         assert!(sender.pause(Class::Transactional) > 0.0);
     }
 
-    impl Waiter for Tenant {
+    impl Waiter for (Tenant, Domain) {
         fn next_class(&self) -> Option<Class> {
             Some(Class::Bulk)
         }
 
-        fn tenants(&self) -> Vec<Tenant> {
+        fn next_messages(&self) -> Vec<(Tenant, Domain)> {
             vec![self.clone()]
         }
     }
 
-    #[test]
-    fn each_of_the_first_tenants_gets_one_probe_and_notices_get_any() {
+    /// How many of these messages are tried during a pause, if all are refused.
+    fn probes(messages: impl Iterator<Item = (Tenant, String)>) -> usize {
         let mut sender = Sender::new();
         sender.block(MIN_REFUSALS, Class::Bulk, Witness::PROVIDER);
         let mut probes = 0;
-        for number in 0..10_000 {
-            let tenant: Tenant = format!("tenant{}", number / 2).parse().unwrap();
-            if sender.tracker.may_probe(&tenant) {
-                sender.tracker.record_refused_tenant(&tenant);
+        for (tenant, domain) in messages {
+            let message: (Tenant, Domain) = (tenant, domain.parse().unwrap());
+            if sender.tracker.may_probe(&message) {
+                sender.tracker.refused_mail.record(&message.0, &message.1);
                 probes += 1;
             }
         }
-        assert_eq!(probes, 10);
-        assert!(sender.tracker.may_probe(&Tenant::operator()));
+        probes
+    }
+
+    #[test]
+    fn the_first_tenants_get_a_probe_for_their_first_domains_and_notices_get_any() {
+        let tenant = |number: u32| format!("tenant{number}").parse().unwrap();
+        let domain = |number: u32| format!("d{number}.test");
+        assert_eq!(probes((0..100).map(|_| (tenant(0), domain(0)))), 1);
+        assert_eq!(probes((0..100).map(|number| (tenant(0), domain(number / 2)))), 3);
+        assert_eq!(probes((0..100).map(|number| (tenant(number / 2), domain(0)))), 10);
+        assert_eq!(probes((0..100).map(|_| (Tenant::operator(), domain(0)))), 100);
+    }
+
+    #[test]
+    fn a_block_that_is_worded_as_throttling_ends_at_the_starting_rate_once() {
+        let mut sender = Sender::new();
+        let mut rate_after_a_pause = || {
+            let end = sender.now + 120.0;
+            while sender.now < end {
+                sender.record(Answer::TooFast(&Reply::new(421, None, "unexpected volume")));
+                sender.now += sender.pause(Class::Bulk);
+            }
+            sender.accept();
+            sender.rate()
+        };
+        assert_eq!(rate_after_a_pause(), 20.0);
+        assert!(rate_after_a_pause() < 15.0);
     }
 
     #[test]

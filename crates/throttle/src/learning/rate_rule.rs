@@ -254,8 +254,15 @@ impl RateState {
         self.valid_from = now + length;
     }
 
-    /// Ends a pause and lowers the rate.
+    /// Ends a pause, and lowers the rate unless the pause has turned out to be a block.
     fn resume(&mut self, pause: Pause, bounds: Bounds, now: Seconds) {
+        // A provider that has refused everything from the first message on has shown no rate.
+        if bounds.start.is_some() && self.is_closed() && self.cut.is_none() && self.passed == 0.0 {
+            self.end_block(bounds, now);
+            // The probe counts, so that a very low limit is learned from the next pause.
+            self.passed = 1.0;
+            return;
+        }
         let mut hold = 0.0;
         match self.rate(bounds) {
             Some(rate) => {

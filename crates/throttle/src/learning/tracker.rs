@@ -1,12 +1,11 @@
 //! A worker's copy of a scope's state, with its unsynchronized observations and its reservation under
 //! the caps. Does no I/O.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::{Class, Reply, Tenant, Timestamp, without_addresses};
+use model::{Class, Domain, Reply, Tenant, Timestamp, without_addresses};
 
-use super::block::{Streak, Witness};
+use super::block::{RefusedMail, Streak, Witness};
 use super::implicit_limit::Counts;
 use super::state::{Observations, State};
 use super::{Seconds, seconds, timestamp};
@@ -17,8 +16,6 @@ const MAX_REPLY_CHARS: usize = 300;
 /// One reservation takes at most 1/`RESERVATION_PART` of what is left under the caps, so that other
 /// workers get some too.
 const RESERVATION_PART: u32 = 8;
-/// Once the provider has refused this many tenants in a row, a pause holds all others, too.
-const MAX_REFUSED_TENANTS: usize = 10;
 
 /// A provider's reply, classified by what it says about limits.
 #[derive(Debug, Clone, Copy)]
@@ -58,8 +55,7 @@ pub(crate) struct Tracker {
     demand: u32,
     /// Attempts that were spent since the last change, and not made.
     refunded: u32,
-    /// The tenants whose mail this worker has seen refused since the provider last accepted any.
-    refused_tenants: BTreeSet<Tenant>,
+    pub(crate) refused_mail: RefusedMail,
 }
 
 /// Attempts that this worker has reserved under the caps, and may make without synchronizing.
@@ -101,7 +97,7 @@ impl Tracker {
             reservation: CapReservation::default(),
             demand: 1,
             refunded: 0,
-            refused_tenants: BTreeSet::new(),
+            refused_mail: RefusedMail::default(),
         }
     }
 
@@ -127,20 +123,12 @@ impl Tracker {
         }
     }
 
-    /// Whether `waiter` may probe at once, because it has a notice, or mail of a tenant that was not refused. A tenant
-    /// can provoke a pause with domains that it hosts at the provider (ADR 92).
+    /// Whether `waiter` may probe at once, because it has a notice, or mail that was not refused yet.
     pub(crate) fn may_probe(&self, waiter: &dyn Waiter) -> bool {
-        let refused = &self.refused_tenants;
-        let is_exempt = |tenant: &Tenant| {
-            tenant.is_operator() || refused.len() < MAX_REFUSED_TENANTS && !refused.contains(tenant)
+        let is_exempt = |(tenant, domain): &(Tenant, Domain)| {
+            tenant.is_operator() || !self.refused_mail.covers(tenant, domain)
         };
-        self.state.pace.is_closed() && waiter.tenants().iter().any(is_exempt)
-    }
-
-    pub(crate) fn record_refused_tenant(&mut self, tenant: &Tenant) {
-        if self.refused_tenants.len() < MAX_REFUSED_TENANTS {
-            self.refused_tenants.insert(tenant.clone());
-        }
+        self.state.pace.is_closed() && waiter.next_messages().iter().any(is_exempt)
     }
 
     /// The cap that stops mail of `class` at `now`.
@@ -193,7 +181,7 @@ impl Tracker {
         match answer {
             Answer::Accepted(attempt) => {
                 self.observations.replies.streak = Streak::default();
-                self.refused_tenants.clear();
+                self.refused_mail = RefusedMail::default();
                 return self.record_passed(attempt, None);
             }
             Answer::Unnamed(attempt, refusal) => {
@@ -299,7 +287,7 @@ impl Tracker {
         self.state.merge(state);
         self.state.forget_old(now);
         if was_closed && !self.state.pace.is_closed() {
-            self.refused_tenants.clear();
+            self.refused_mail = RefusedMail::default();
         }
         if self.state.pace.valid_from() > before {
             self.observations.replies = super::rate_rule::Replies::default();

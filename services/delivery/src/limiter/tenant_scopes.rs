@@ -88,6 +88,12 @@ impl TenantScopes {
         }
     }
 
+    /// The job's scopes that `provider` blocks.
+    pub(crate) fn blocked(&self, provider: &Provider, job: &Job) -> Vec<Scope> {
+        let watched = self.watched(provider, job).into_iter().map(|(_, one)| one.scope.clone());
+        watched.filter(|scope| self.throttle.is_blocked(scope.clone())).collect()
+    }
+
     /// The job's next scope after `passed` that `provider` rate-limits. A scope that was already
     /// passed is returned again if it is now paused.
     pub(crate) fn limited(

@@ -4,7 +4,7 @@
 //! tenants' mail is accepted and none of it is refused.
 
 use classify::{Refusal, SmtpStage, Subject};
-use model::{Class, Provider, Reply, Tenant, Timestamp};
+use model::{Class, Provider, Reply, Timestamp};
 use throttle::{Answer, Waiter as _, Witness};
 
 use super::peer::Permit;
@@ -32,7 +32,7 @@ impl Block<'_> {
         let (class, witness) = self.site.peek(|next| (next.job.class, self.witness(next)))?;
         // A notice to the operator is attempted even during a pause, so only its retry schedule
         // holds it back.
-        let has_notice = self.site.tenants().iter().any(Tenant::is_operator);
+        let has_notice = self.site.next_messages().iter().any(|(tenant, _)| tenant.is_operator());
         let is_paused = self.record_for_source(class, witness).await && !has_notice;
         Some(if is_paused { Reaction::Paused } else { Reaction::Counted })
     }

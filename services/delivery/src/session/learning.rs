@@ -7,7 +7,7 @@
 use classify::{LimitKind, Refusal, SmtpStage, Subject};
 use model::{Address, BounceClass, Provider, Reply, Timestamp};
 use smtp::client::{Outcome, Party};
-use throttle::{Answer, Attempt, SlotGuard};
+use throttle::{Answer, Attempt, Limits, SlotGuard};
 
 use super::block::Block;
 use super::peer::Permit;
@@ -61,12 +61,10 @@ pub(super) async fn record_outcome(
     let stage = stage(refusal.verb);
     let read = |reply: &Reply| RefusalEffect::of(sender, &hop.provider, stage, reply);
     let meaning = read(&refusal.reply);
-    if sender.throttle.is_blocked(&permit.target.path) {
-        if transaction.record_probe(stage, &refusal.reply).await {
-            return None;
-        }
-    } else if meaning != RefusalEffect::Other {
-        permit.slot.record_refused_tenant(&active.job.tenant);
+    if meaning != RefusalEffect::Other {
+        permit.slot.record_refused_mail(&active.job.tenant, active.job.destination());
+    } else if transaction.record_probe(stage, &refusal.reply).await {
+        return None;
     }
     let addresses = active.job.sender.iter().chain([&active.job.recipient]);
     // Servers quote addresses, and a tenant can write "rate limited" into one.
@@ -162,19 +160,32 @@ impl Transaction<'_> {
         self.scopes.record(self.provider, &self.active.job, answer, self.began).await;
     }
 
-    /// Records a refusal during a block of the source. Returns whether it ends the block.
+    /// Records a refusal that names no block or limit, if the job has probed a block. Returns whether it ends the block.
     async fn record_probe(&self, stage: SmtpStage, reply: &Reply) -> bool {
-        let slot = &self.permit.slot;
+        let Permit { slot, target } = self.permit;
+        let job = &self.active.job;
+        let is_source_blocked = self.sender.throttle.is_blocked(&target.path);
+        let blocked_scopes = self.scopes.blocked(self.provider, job);
+        if !is_source_blocked && blocked_scopes.is_empty() {
+            return false;
+        }
         let class = self.sender.judge.classifier.judge(stage, reply, self.provider).class;
         match class {
             // Each probe is a new recipient, so a server that greylists would never accept one.
             BounceClass::Greylisted => {
-                slot.record(Answer::Accepted(self.attempt()), self.began).await
+                let accepted = Answer::Accepted(self.attempt());
+                if is_source_blocked {
+                    slot.record(accepted, self.began).await;
+                }
+                for scope in blocked_scopes {
+                    let limits = Limits::until_refused();
+                    self.sender.throttle.record(scope, &limits, accepted, self.began).await;
+                }
             }
             BounceClass::InvalidRecipient
             | BounceClass::InactiveMailbox
             | BounceClass::MailboxFull => {}
-            _ => slot.record_refused_tenant(&self.active.job.tenant),
+            _ => slot.record_refused_mail(&job.tenant, job.destination()),
         }
         class == BounceClass::Greylisted
     }

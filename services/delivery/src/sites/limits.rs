@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use model::Provider;
 use queue::{Tag, WaitReason};
 use throttle::Bottleneck;
+use tokio::time::sleep;
 
 use super::Sites;
 use crate::job::ActiveJob;
@@ -14,6 +16,9 @@ use crate::limiter::Limiter;
 use crate::limiter::tenant_scopes::TenantScope;
 use crate::site::Site;
 use crate::sources::pools::Placement;
+
+/// After this long, a held job returns to its waitlist. It is then routed again, because its MX hosts may have changed.
+const MAX_HOLD: Duration = Duration::from_secs(600);
 
 impl Sites {
     pub(crate) fn limiter(&self) -> &Arc<Limiter> {
@@ -70,6 +75,7 @@ impl Sites {
         self.tasks.spawn("wait for a tenant's limit", async move {
             let must_wait = tokio::select! {
                 must_wait = this.wait_for_token(&limited, cause, &placement, &active) => must_wait,
+                () = sleep(MAX_HOLD) => Some(cause),
                 () = this.tasks.shutdown().requested() => return active.give_back().await,
             };
             if let Some(cause) = must_wait {
