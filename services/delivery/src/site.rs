@@ -144,7 +144,7 @@ impl Site {
             sources.iter().map(|one| (one.weight, one.limits().messages_per_connection())),
         );
         Self {
-            causes: Causes::of(route.site(), &sources, transport),
+            causes: Causes::of(&route, &sources, transport),
             large,
             route,
             pool,

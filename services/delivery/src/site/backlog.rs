@@ -5,7 +5,9 @@
 //! and those without room there return to the queue without an attempt. A site is not slow while its jobs wait because the
 //! worker is short of CPU: moving them would only add work (ADR 56).
 
+use model::Domain;
 use queue::{Tag, WaitReason};
+use routing::Route;
 use tokio::time::Instant;
 
 use super::claim::SiteSource;
@@ -15,6 +17,9 @@ use crate::config::Transport;
 use crate::job::ActiveJob;
 use crate::window::PATIENCE;
 
+/// The number of waitlists that a tenant's untried sites share.
+const UNTRIED_WAITLISTS: u64 = 8;
+
 /// The waitlist causes for a site's jobs, from the narrowest destination to the widest.
 ///
 /// Thousands of sites can wait for one provider or pool. With a waitlist each, they would need too much of the window.
@@ -23,34 +28,43 @@ pub(super) struct Causes {
     site: WaitReason,
     /// For unproven domains, and for proven ones: anybody can make up domains with the MX hosts of a provider.
     provider: [WaitReason; 2],
-    /// Whether the provider is built in or configured. There are few of those, and any number of others.
-    is_provider_known: bool,
+    /// `None` if the provider is built in or configured. There are few of those, and any number of others.
+    untried: Option<WaitReason>,
     pool: WaitReason,
 }
 
 impl Causes {
-    pub(super) fn of(site: &routing::Site, sources: &[SiteSource], transport: Transport) -> Self {
+    pub(super) fn of(route: &Route, sources: &[SiteSource], transport: Transport) -> Self {
         let paths: Vec<_> = sources.iter().map(|one| &one.path).collect();
         let names: Vec<_> = sources.iter().map(|one| one.active_source.name()).collect();
         let provider =
             |is_proven| WaitReason::Destination(Tag::of(&("provider", &paths, is_proven)));
         Self {
-            site: WaitReason::Destination(Tag::of(&("site", site.as_str(), transport, &paths))),
+            site: WaitReason::Destination(Tag::of(&(
+                "site",
+                route.site().as_str(),
+                transport,
+                &paths,
+            ))),
             provider: [false, true].map(provider),
-            is_provider_known: sources.iter().any(|one| one.is_provider_known),
+            untried: sources.iter().all(|one| !one.is_provider_known).then(|| untried(route)),
             pool: WaitReason::Destination(Tag::of(&("pool", names))),
         }
     }
 
     /// The buffer of a job that would wait for `cause`, and has no admission. Small sites of unknown providers share
-    /// one: thousands of them may be dead.
+    /// a few: thousands of them may be dead.
     fn without_admission(&self, cause: WaitReason) -> WaitReason {
-        if self.provider.contains(&cause) && !self.is_provider_known {
-            WaitReason::Destination(Tag::of(&"untried"))
-        } else {
-            cause
-        }
+        self.untried.filter(|_| self.provider.contains(&cause)).unwrap_or(cause)
     }
+}
+
+/// The waitlist of an untried site, by stochastic fair queuing (McKenney, 1990). MX hosts with the same registered domain
+/// usually fail together, so they get the same one.
+fn untried(route: &Route) -> WaitReason {
+    let host = route.mx_hosts().first().and_then(|mx| mx.host.parse::<Domain>().ok());
+    let tag = Tag::of(&host.as_ref().map(routing::registered_domain));
+    WaitReason::Destination(tag.bucket(UNTRIED_WAITLISTS))
 }
 
 /// What the site as a whole waits for.
@@ -118,8 +132,13 @@ impl Site {
         let mut causes = Vec::new();
         let shed = state.waiting.take(|queued| {
             let cause = self.cause(&queued.active, condition);
-            let must_leave =
-                !queued.active.window_permit.wait_for(&queued.active.job.tenant, cause);
+            let ActiveJob { job, window_permit, .. } = &queued.active;
+            // Otherwise each of many large, dead sites would hold admissions for `PATIENCE` in its turn.
+            let has_admission = window_permit.cause().is_none();
+            if has_admission && condition.is_unanswered && condition.is_large {
+                window_permit.record_failing(&job.tenant);
+            }
+            let must_leave = !window_permit.wait_for(&job.tenant, cause);
             causes.extend(must_leave.then_some(cause));
             must_leave
         });

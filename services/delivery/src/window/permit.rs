@@ -119,6 +119,13 @@ impl WindowPermit {
         self.window.state.lock().buffers.get(&self.key(tenant, cause)).has_backlog()
     }
 
+    /// Records that the job's MX hosts do not respond. For a few seconds, this counts as a backlog for
+    /// [`WaitReason::Connection`], so the tenant's unproven jobs [are behind failing ones](Self::is_behind_failing).
+    pub(crate) fn record_failing(&self, tenant: &Tenant) {
+        let key = self.key(tenant, WaitReason::Connection);
+        self.window.state.lock().buffers.get_mut(&key).record_backlog();
+    }
+
     /// Whether the job's domain is unproven, and its tenant's jobs for dead or stalled hosts keep it from an admission.
     /// It then goes to its site without one, so that it does not hold up the jobs behind it.
     pub(crate) fn is_behind_failing(&self) -> bool {

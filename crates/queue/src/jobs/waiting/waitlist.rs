@@ -26,6 +26,12 @@ impl Tag {
         value.hash(&mut hasher);
         Self(hasher.finish())
     }
+
+    /// Maps the tag to one of `count` tags.
+    #[must_use]
+    pub fn bucket(self, count: u64) -> Self {
+        Self(self.0 % count)
+    }
 }
 
 /// What jobs wait for.
