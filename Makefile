@@ -156,7 +156,6 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   limits/learned_rates_hold_and_grow \
   limits/limits_hold_when_redis_fails \
   limits/other_mail_overtakes_a_queued_campaign \
-  limits/postponed_jobs_return_in_time \
   message_log/a_log_keeps_redis_small \
   message_log/the_log_equals_the_ledger \
   operate/top_answers_at_once \

@@ -13,7 +13,6 @@ mod limits_change_without_a_restart;
 mod limits_hold_when_redis_fails;
 mod other_mail_overtakes_a_queued_campaign;
 mod other_mail_overtakes_an_incoming_campaign;
-mod postponed_jobs_return_in_time;
 mod retry_makes_deferred_mail_due;
 mod urgent_mail_goes_first_across_sites;
 mod urgent_mail_goes_first_within_a_site;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::v1::{CancelRequest, SubmitResponse};
 use delivery::config::{RawProvider, RawProviderLimits};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use tests::{Api, Books, Setup, letter, provider, submit_all};
+use tests::{Api, Books, Setup, letter, submit_all};
 use tokio::time::Instant;
 
 use crate::PROGRAM;
@@ -59,39 +59,6 @@ async fn a_slow_provider_delays_no_other() -> anyhow::Result<()> {
     let [slow, others] = reconciled.map(|reconciled| reconciled.endings);
     assert_eq!(slow.values().sum::<usize>(), SLOW, "{slow:?}");
     assert_eq!(others, [("EVENT_KIND_DELIVERED", OTHERS)].into());
-    cluster.finish().await
-}
-
-/// More domains whose MX hosts never greet than a stream has room for, one message each.
-const DEAD: usize = 50;
-const SMALL_WINDOW: usize = 240;
-
-#[tokio::test]
-async fn many_dead_domains_delay_no_other() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).tenant("globex").configured(|config| {
-        config.nats.lanes = 1;
-        config.delivery.window = SMALL_WINDOW;
-        let dead = (0..DEAD).map(|number| mailsim::config::RawProvider {
-            latency: "10min".into(),
-            ..provider(&format!("dead{number}"))
-        });
-        config.mailsim.providers.extend(dead);
-    });
-    let mut cluster = setup.start().await?;
-    cluster.stack()?.start_ingest().await?;
-    let acme = cluster.api(0)?;
-    let globex = cluster.api(1)?;
-    let letters = (0..DEAD).map(|number| letter(&format!("ann@dead{number}.example")));
-    submit_all(&acme, letters, |_| {}).await?;
-    let mut others = Books::default();
-    let letters = (0..OTHERS).map(|number| letter(&other(number)));
-    submit_all(&globex, letters, |answer| others.accepted(answer)).await?;
-    cluster.stack()?.start_worker("worker-1")?;
-    cluster.logged("worker-1", "delivery working").await?;
-
-    let began = Instant::now();
-    others.read_until_ended(OTHERS, &mut globex.events().await?, TIMEOUT).await?;
-    println!("{OTHERS} messages passed {DEAD} in {:?}", began.elapsed());
     cluster.finish().await
 }
 

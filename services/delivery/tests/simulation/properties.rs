@@ -14,6 +14,8 @@ const FEW_SECONDS: Duration = Duration::from_secs(10);
 const LONGEST_IDLE: Duration = Duration::from_secs(20);
 /// Of two tenants with a backlog for the same bottleneck, neither gets more than this multiple of the other.
 const LARGEST_RATIO: f64 = 1.5;
+/// A backlog takes at most this multiple of the time that its provider's rate limit requires.
+const LARGEST_SLOWDOWN: f64 = 1.3;
 /// The attempts that one worker may make for one campaign at a domain that blocks it.
 const BLOCKED_ATTEMPTS: u32 = 100;
 /// The jobs that ingest can make ready without a worker: five credits, the reserve, and those in flight.
@@ -24,6 +26,7 @@ pub(crate) fn violations(world: &World, outcome: &Outcome, control: &Outcome) ->
         ("isolation", isolation(world, outcome, control)),
         ("fairness", fairness(world, outcome)),
         ("work conservation", work_conservation(world, outcome)),
+        ("throughput", throughput(world, outcome)),
         ("backoff", backoff(world, outcome)),
         ("safety", safety(world, outcome)),
     ];
@@ -133,6 +136,22 @@ fn work_conservation(world: &World, outcome: &Outcome) -> Vec<String> {
     violations
 }
 
+/// A backlog that waits only for a rate limit returns from its waitlist as fast as the limit allows.
+fn throughput(world: &World, outcome: &Outcome) -> Vec<String> {
+    let mut violations = Vec::new();
+    if let ([campaign], [_worker]) = (&world.campaigns[..], &world.workers[..])
+        && let Behaviour::Limited(rate) = world.groups[campaign.group].behaviour
+        && let [(_, first), .., (_, last)] = outcome.accepted[0][..]
+    {
+        let ideal = Duration::from_secs(1) * campaign.messages / rate;
+        if last - first > ideal.mul_f64(LARGEST_SLOWDOWN) {
+            violations
+                .push(format!("the campaign took {:.0?} instead of {ideal:.0?}", last - first));
+        }
+    }
+    violations
+}
+
 /// A domain that blocks mail sees few attempts, and gets mail again soon after the block. So does one that
 /// has replaced a dead MX host.
 fn backoff(world: &World, outcome: &Outcome) -> Vec<String> {
@@ -154,8 +173,14 @@ fn backoff(world: &World, outcome: &Outcome) -> Vec<String> {
     }
     for (campaign, accepted) in world.campaigns.iter().zip(&outcome.accepted) {
         let half = accepted.get(campaign.messages as usize / 2);
-        let is_late = half.is_none_or(|(_, at)| *at > 10 * BLOCKS_END);
-        if world.groups[campaign.group].behaviour == Behaviour::Moves && is_late {
+        let is_late = match world.groups[campaign.group].behaviour {
+            Behaviour::Moves => half.is_none_or(|(_, at)| *at > 10 * BLOCKS_END),
+            Behaviour::MovesFromBlock => {
+                accepted.last().is_none_or(|(_, at)| *at > 15 * BLOCKS_END)
+            }
+            _ => false,
+        };
+        if is_late {
             violations
                 .push(format!("the backlog of group {} stayed at its old MX host", campaign.group));
         }

@@ -17,6 +17,8 @@ const OTHER: usize = 1;
 /// Single messages are submitted during this time.
 const PROBING: Duration = Duration::from_secs(60);
 pub(crate) const BLOCKS_END: Duration = Duration::from_secs(60);
+/// Added to the number of a group, in the address of an MX host that the group has left.
+pub(crate) const OLD_HOST: usize = 50;
 pub(crate) const BODY: &[u8] = b"From: shop@sender.test\r\nSubject: Hello\r\n\r\nHello\r\n";
 pub(crate) const ADDRESS_BLOCKED: &str = "554 5.7.1 your IP address is on our block list\r\n";
 pub(crate) const TOO_FAST: &str = "450 4.7.1 rate limit exceeded, too many messages, slow down\r\n";
@@ -60,6 +62,8 @@ pub(crate) enum Behaviour {
     Hostile(&'static str),
     /// Its MX record names a host that refuses connections, until [`BLOCKS_END`].
     Moves,
+    /// The same with a host that blocks the sending domain for ever.
+    MovesFromBlock,
     /// It never answers the final dot.
     Stalls,
     RefusesConnections,
@@ -197,7 +201,9 @@ impl World {
         }
         for group in &mut world.groups[OTHER + 1..] {
             if group.behaviour == Behaviour::Works && rng.random_bool(0.05) {
-                group.behaviour = Behaviour::Moves;
+                // Only a domain with much mail is paused.
+                group.behaviour =
+                    if group.domains == 1 { Behaviour::MovesFromBlock } else { Behaviour::Moves };
             }
         }
         world

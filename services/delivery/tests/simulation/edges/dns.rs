@@ -8,7 +8,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use tokio::net::UdpSocket;
 use tokio::time::Instant;
 
-use crate::world::{BLOCKS_END, Behaviour, Destination, Group, World};
+use crate::world::{BLOCKS_END, Behaviour, Destination, Group, OLD_HOST, World};
 
 const TTL: u32 = 60;
 
@@ -39,11 +39,18 @@ fn answer(request: &Message, world: &World, began: Instant) -> Option<Message> {
     if group.is_some_and(|group| group.behaviour == Behaviour::SilentDns) {
         return None;
     }
+    let moves =
+        |group: &Group| matches!(group.behaviour, Behaviour::Moves | Behaviour::MovesFromBlock);
+    let is_old = name.to_lowercase().to_ascii().ends_with(".old.");
     let data = destination.zip(group).and_then(|(destination, group)| match query.query_type() {
-        RecordType::MX if group.behaviour == Behaviour::Moves && began.elapsed() < BLOCKS_END => {
+        RecordType::MX if moves(group) && began.elapsed() < BLOCKS_END => {
             Some(RData::MX(MX::new(10, name.clone().append_label("old").ok()?)))
         }
-        RecordType::A if name.to_lowercase().to_ascii().ends_with(".old.") => {
+        RecordType::A if is_old && group.behaviour == Behaviour::MovesFromBlock => {
+            let old = Destination { group: OLD_HOST + destination.group, ..destination };
+            Some(RData::A(A(old.address(group))))
+        }
+        RecordType::A if is_old => {
             let dead = Group { behaviour: Behaviour::RefusesConnections, ..group.clone() };
             Some(RData::A(A(destination.address(&dead))))
         }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 
-use crate::world::{ADDRESS_BLOCKED, BLOCKS_END, Behaviour, Block, TOO_FAST, World};
+use crate::world::{ADDRESS_BLOCKED, BLOCKS_END, Behaviour, Block, OLD_HOST, TOO_FAST, World};
 
 const CONTENT_BLOCKED: &str = "451 4.7.1 message content rejected as spam\r\n";
 const DOMAIN_BLOCKED: &str = "550 5.7.26 unauthenticated mail is not accepted\r\n";
@@ -54,6 +54,8 @@ impl MxHosts {
         mut socket: BufReader<TcpStream>,
         group: usize,
     ) -> std::io::Result<()> {
+        let is_old_host = group >= OLD_HOST;
+        let group = group % OLD_HOST;
         let behaviour = self.world.groups[group].behaviour;
         if self.blocks(group, Block::SourceAtGreeting) {
             return socket.write_all(ADDRESS_BLOCKED.as_bytes()).await;
@@ -76,7 +78,7 @@ impl MxHosts {
                     is_in_data = false;
                     CONTENT_BLOCKED
                 }
-                ".\r\n" if self.blocks(group, Block::SendingDomain) => {
+                ".\r\n" if is_old_host || self.blocks(group, Block::SendingDomain) => {
                     is_in_data = false;
                     DOMAIN_BLOCKED
                 }

@@ -29,7 +29,6 @@ impl JetStream {
 
     pub(super) fn tick(&mut self, out: &Subscriptions) {
         for (stream, consumers) in self.0.values_mut() {
-            stream.fire_schedules();
             for consumer in consumers.values_mut() {
                 consumer.tick(out);
                 consumer.deliver(stream, out);

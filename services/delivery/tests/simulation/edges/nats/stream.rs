@@ -24,7 +24,6 @@ pub(super) struct Stream {
     ids: BTreeMap<String, u64>,
     /// The atomic batches that are not committed yet.
     batches: BTreeMap<String, Vec<Message>>,
-    schedules: BTreeSet<(Timestamp, u64)>,
 }
 
 impl Stream {
@@ -39,7 +38,6 @@ impl Stream {
             bytes: 0,
             ids: BTreeMap::new(),
             batches: BTreeMap::new(),
-            schedules: BTreeSet::new(),
         }
     }
 
@@ -108,8 +106,8 @@ impl Stream {
     }
 
     fn store(&mut self, message: &Message) -> u64 {
-        let due_at = message.header("Nats-Schedule").and_then(|at| at["@at ".len()..].parse().ok());
-        if due_at.is_some() || self.config["max_msgs_per_subject"] == 1 {
+        // No schedule comes due in a world.
+        if message.header("Nats-Schedule").is_some() || self.config["max_msgs_per_subject"] == 1 {
             self.purge(&message.subject, u64::MAX);
         }
         if let Some(schedule) = message.header("Nats-Scheduler") {
@@ -117,7 +115,6 @@ impl Stream {
         }
         self.last_sequence += 1;
         let sequence = self.last_sequence;
-        self.schedules.extend(due_at.map(|at| (at, sequence)));
         self.ids.extend(message.header("Nats-Msg-Id").map(|id| (id.to_owned(), sequence)));
         self.by_subject.entry(message.subject.clone()).or_default().insert(sequence);
         self.bytes += message.payload.len();
@@ -143,20 +140,6 @@ impl Stream {
         left.remove(&sequence);
         if left.is_empty() {
             self.by_subject.remove(&message.subject);
-        }
-    }
-
-    /// Publishes the schedules that are due.
-    pub(super) fn fire_schedules(&mut self) {
-        let later = self.schedules.split_off(&(SystemClock.now(), 0));
-        for (_, sequence) in std::mem::replace(&mut self.schedules, later) {
-            if let Some((schedule, _)) = self.messages.get(&sequence) {
-                let mut due = schedule.clone();
-                due.subject = schedule.header("Nats-Schedule-Target").unwrap_or_default().into();
-                due.headers.retain(|(name, _)| !name.starts_with("Nats-"));
-                let due = due.with("Nats-Scheduler", &schedule.subject);
-                self.store(&due);
-            }
         }
     }
 }
