@@ -73,7 +73,7 @@ impl Default for RawNats {
 #[derive(Debug, Clone)]
 pub struct Nats(Settings, Lanes);
 
-/// How the number of hashed lanes is chosen.
+/// How the number of lanes is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lanes {
     Configured,
@@ -91,7 +91,7 @@ impl Nats {
         }
     }
 
-    /// The number of hashed lanes to use with `queue`.
+    /// The number of lanes to use with `queue`.
     pub(crate) async fn lanes_of(&self, queue: &Queue) -> Result<u32, SetupError> {
         let has_one = match self.1 {
             Lanes::Configured => false,
@@ -157,7 +157,7 @@ fn check_addresses(faults: &mut Faults, raw: &RawNats) {
     }
 }
 
-/// Validates `nats.lanes`. Returns the number of hashed lanes, and who decides it.
+/// Validates `nats.lanes`. Returns the number of lanes, and who decides it.
 fn check_lanes(faults: &mut Faults, lanes: u32) -> (u32, Lanes) {
     if lanes > 64 {
         faults.add("lanes", "must be from 1 to 64, or 0 for automatic");

@@ -141,7 +141,7 @@ fn a_message_behind_a_limit_says_which() {
 }
 
 #[test]
-fn the_timer_of_a_waitlist_is_no_forecast() {
+fn the_deadline_of_a_waitlist_is_no_forecast() {
     let status = JobStatus::default();
     let last = last(None, None);
     let backlog = TopRow { waiting: 600, sent: 60, ..TopRow::default() };
