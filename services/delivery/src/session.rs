@@ -306,6 +306,7 @@ async fn wait_for_message(
             () = slot.wanted() => return None,
         };
         let limits = limits(sender, claim.source(), &target.path);
+        let token_wait = claim.count_token_wait();
         tokio::select! {
             biased;
             () = sender.shutdown().requested() => return None,
@@ -314,6 +315,7 @@ async fn wait_for_message(
             () = other_source_is_free(sender, site, claim) => return None,
             () = slot.wanted() => return None,
         }
+        drop(token_wait);
         let granted_at = Instant::now();
         if let Some(outgoing) = first_sendable(sender, site, encoding, slot, turn).await {
             if granted_at.elapsed() > MAX_TOKEN_AGE {

@@ -299,6 +299,9 @@ impl Site {
     /// Adds a session if the waiting jobs need one. On `true`, the caller must start it.
     pub(crate) fn try_add_session(&self, is_short_of_cpu: impl FnOnce(&Flow) -> bool) -> bool {
         let mut state = self.lock();
+        if self.working().into_iter().all(|source| state.choice.is_throttled(source)) {
+            return false;
+        }
         if let Some((flow, next)) = state.waiting.next(|_, _| true)
             && state.sessions.are_enough_for_a_busy_worker(next.since.elapsed())
             && is_short_of_cpu(flow)

@@ -40,7 +40,7 @@ impl SiteSource {
 
 impl Site {
     /// The indexes of the working sources.
-    fn working(&self) -> Vec<usize> {
+    pub(super) fn working(&self) -> Vec<usize> {
         let numbers = 0..self.sources.len();
         numbers.filter(|at| self.sources[*at].active_source.works()).collect()
     }
@@ -116,6 +116,12 @@ impl Claim {
         self.site.lock().choice.record_connect(self.number);
     }
 
+    /// Counts the connection as waiting for a token, until the guard is dropped.
+    pub(crate) fn count_token_wait(&self) -> TokenWaitGuard<'_> {
+        self.site.lock().choice.begin_token_wait(self.number);
+        TokenWaitGuard(self)
+    }
+
     pub(crate) fn record_message(&self) {
         self.site.lock().choice.record_message(self.number);
     }
@@ -136,6 +142,16 @@ impl Claim {
             self.site.pause_connecting();
         }
         !fitting.is_empty()
+    }
+}
+
+/// See [`Claim::count_token_wait`].
+#[must_use]
+pub(crate) struct TokenWaitGuard<'claim>(&'claim Claim);
+
+impl Drop for TokenWaitGuard<'_> {
+    fn drop(&mut self) {
+        self.0.site.lock().choice.end_token_wait(self.0.number);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Decides how many connections a site uses: more if more jobs wait, as long as connecting works and the worker has CPU
+//! Decides how many connections a site uses: more if more jobs wait, as long as connecting works and there are tokens and CPU
 //! time for them. Their number at most doubles in a second, as in TCP's slow start.
 
 use std::time::Duration;

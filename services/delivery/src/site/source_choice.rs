@@ -38,6 +38,8 @@ struct SourceUsage {
     /// Sessions that have chosen it, and those of them that are connected.
     claimed: u32,
     connected: u32,
+    /// The connected sessions that wait for a token.
+    throttled: u32,
     avoided_until: Option<Instant>,
     /// Whether it has failed since the site's last result.
     has_failed: bool,
@@ -89,6 +91,7 @@ impl SourceChoice {
             sent: -(1.0 - rand::rng().random::<f64>()).ln() * f64::from(ahead),
             claimed: 0,
             connected: 0,
+            throttled: 0,
             avoided_until: None,
             has_failed: false,
             unfit_until: None,
@@ -128,6 +131,19 @@ impl SourceChoice {
     pub(crate) fn record_disconnect(&mut self, source: usize) {
         self.0[source].connected -= 1;
         self.0[source].full_at = None;
+    }
+
+    pub(crate) fn begin_token_wait(&mut self, source: usize) {
+        self.0[source].throttled += 1;
+    }
+
+    pub(crate) fn end_token_wait(&mut self, source: usize) {
+        self.0[source].throttled -= 1;
+    }
+
+    /// Whether a connection of `source` waits for a token. Another would send nothing sooner.
+    pub(crate) fn is_throttled(&self, source: usize) -> bool {
+        self.0[source].throttled > 0
     }
 
     /// Records that all connections of `source` are in use, by any site or worker.

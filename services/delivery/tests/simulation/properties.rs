@@ -16,6 +16,8 @@ const LONGEST_IDLE: Duration = Duration::from_secs(20);
 const LARGEST_RATIO: f64 = 1.5;
 /// A backlog takes at most this multiple of the time that its provider's rate limit requires.
 const LARGEST_SLOWDOWN: f64 = 1.3;
+/// A rate-limited site gets its first five connections, and may double them once. Its limit is 20.
+const MOST_THROTTLED_CONNECTIONS: usize = 10;
 /// The attempts that one worker may make for one campaign at a domain that blocks it.
 const BLOCKED_ATTEMPTS: u32 = 100;
 /// The jobs that ingest can make ready without a worker: five credits, the reserve, and those in flight.
@@ -136,13 +138,18 @@ fn work_conservation(world: &World, outcome: &Outcome) -> Vec<String> {
     violations
 }
 
-/// A backlog that waits only for a rate limit returns from its waitlist as fast as the limit allows.
+/// A backlog that waits only for a rate limit returns from its waitlist as fast as the limit allows, and needs few
+/// connections.
 fn throughput(world: &World, outcome: &Outcome) -> Vec<String> {
     let mut violations = Vec::new();
     if let ([campaign], [_worker]) = (&world.campaigns[..], &world.workers[..])
         && let Behaviour::Limited(rate) = world.groups[campaign.group].behaviour
         && let [(_, first), .., (_, last)] = outcome.accepted[0][..]
     {
+        let connections = outcome.most_connections[campaign.group];
+        if world.groups[campaign.group].domains == 1 && connections > MOST_THROTTLED_CONNECTIONS {
+            violations.push(format!("{connections} connections for {rate} messages a second"));
+        }
         let ideal = Duration::from_secs(1) * campaign.messages / rate;
         if last - first > ideal.mul_f64(LARGEST_SLOWDOWN) {
             violations

@@ -38,6 +38,8 @@ pub(crate) struct Outcome {
     pub(crate) accepted: Vec<Vec<(u32, Duration)>>,
     /// For each group, how many attempts it has refused for a block.
     pub(crate) blocked: Vec<u32>,
+    /// For each group, the most connections that were open at once.
+    pub(crate) most_connections: Vec<usize>,
     /// The final events of the jobs.
     pub(crate) events: Vec<Event>,
     /// The most jobs that one worker had in progress.
@@ -121,7 +123,16 @@ async fn run_to_end(world: Arc<World>) -> anyhow::Result<Outcome> {
     let events = redis.completion_records().into_iter();
     let events = events.map(|event| api::decode_event(&event)).collect::<Result<_, _>>()?;
     let blocked = mx_hosts.blocked.lock().clone();
-    Ok(Outcome { accepted, blocked, events, most_in_progress, most_unpulled, left: left() })
+    let most_connections = mx_hosts.most_connections.lock().clone();
+    Ok(Outcome {
+        accepted,
+        blocked,
+        most_connections,
+        events,
+        most_in_progress,
+        most_unpulled,
+        left: left(),
+    })
 }
 
 fn in_progress(metrics: &Metrics) -> anyhow::Result<usize> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::world::{ADDRESS_BLOCKED, BLOCKS_END, Behaviour, Block, OLD_HOST, TOO_FAST, World};
@@ -22,6 +23,8 @@ pub(crate) struct MxHosts {
     pub(crate) ledger: Mutex<Vec<(String, Instant)>>,
     /// For each group, how many attempts it has refused for a block.
     pub(crate) blocked: Mutex<Vec<u32>>,
+    /// For each group, the most connections that were open at once.
+    pub(crate) most_connections: Mutex<Vec<usize>>,
     began: Instant,
     /// The greylisted recipients, and the hostile domains that have had their message.
     seen: Mutex<BTreeSet<String>>,
@@ -35,15 +38,21 @@ impl MxHosts {
             world: Arc::clone(world),
             ledger: Mutex::default(),
             blocked: Mutex::new(vec![0; world.groups.len()]),
+            most_connections: Mutex::new(vec![0; world.groups.len()]),
             began: Instant::now(),
             seen: Mutex::default(),
             recent: Mutex::new(vec![VecDeque::new(); world.groups.len()]),
         });
         let serving = Arc::clone(&hosts);
         tokio::spawn(async move {
+            let mut sessions = Vec::from_iter(serving.world.groups.iter().map(|_| JoinSet::new()));
             while let Ok((socket, SocketAddr::V4(dialled))) = listener.accept().await {
                 let group = usize::from(dialled.ip().octets()[1]);
-                tokio::spawn(Arc::clone(&serving).serve(BufReader::new(socket), group));
+                let open = &mut sessions[group % OLD_HOST];
+                while open.try_join_next().is_some() {}
+                open.spawn(Arc::clone(&serving).serve(BufReader::new(socket), group));
+                let most = &mut serving.most_connections.lock()[group % OLD_HOST];
+                *most = open.len().max(*most);
             }
         });
         hosts
