@@ -107,7 +107,10 @@ fn with_all_providers(detected: Vec<Problem>, pauses: Vec<(Provider, Problem)>) 
         if let Some(all) = providers.get(&problem.id()).filter(|all| all.len() > 1) {
             let named = Vec::from_iter(all.iter().take(MAX_NAMED).map(Provider::as_str)).join(", ");
             let more = if all.len() > MAX_NAMED { " and others" } else { "" };
-            problem.summary = format!("{} Mail is paused at {named}{more}.", problem.summary);
+            problem.summary = format!(
+                "{} Mail is paused at {named}{more}; `postrider limit list` has each reply.",
+                problem.summary
+            );
         }
     }
     problems
@@ -158,7 +161,7 @@ mod tests {
             (provider, problem)
         });
         let problems = with_all_providers(Vec::new(), pauses.into());
-        assert!(problems[0].summary.ends_with("550 no. Mail is paused at google, small.test."));
+        assert!(problems[0].summary.contains("550 no. Mail is paused at google, small.test;"));
         assert!(problems[2].summary.ends_with("550 no."));
     }
 }

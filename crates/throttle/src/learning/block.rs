@@ -188,6 +188,20 @@ mod tests {
     }
 
     #[test]
+    fn greylisting_ends_a_block_only_if_no_probe_is_refused() {
+        let mut sender = Sender::new();
+        sender.block(MIN_REFUSALS, Class::Bulk, Witness::PROVIDER);
+        for _ in 0..20 {
+            sender.now += sender.pause(Class::Bulk);
+            (0..3).for_each(|_| sender.record(Answer::Greylisted));
+            sender.block(1, Class::Bulk, Witness::PROVIDER);
+        }
+        assert_eq!(sender.pause(Class::Bulk).round(), 600.0);
+        (0..MIN_REFUSALS).for_each(|_| sender.record(Answer::Greylisted));
+        assert_eq!((sender.pause(Class::Bulk), sender.rate()), (0.0, 20.0));
+    }
+
+    #[test]
     fn transactional_mail_is_paused_only_after_its_own_refusal() {
         let mut sender = Sender::new();
         sender.block(MIN_REFUSALS, Class::Bulk, Witness::PROVIDER);

@@ -56,6 +56,8 @@ pub(crate) struct Replies {
     pub(crate) rejected: u32,
     /// Throttling replies.
     pub(crate) refused: u32,
+    /// Probes of a block that were greylisted.
+    pub(crate) greylisted: u32,
     /// The block replies since the last accepted message.
     pub(crate) streak: Streak,
     /// Whether mail had to wait for the rate.
@@ -93,7 +95,7 @@ pub(crate) struct RateState {
     streak: Streak,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 struct Pause {
     since: Seconds,
     length: Seconds,
@@ -102,6 +104,9 @@ struct Pause {
     /// The number of probes since the latest pause that were rejected without a block reply.
     #[serde(default)]
     rejected: u32,
+    /// The number of probes since the latest pause that were greylisted.
+    #[serde(default)]
+    greylisted: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -189,16 +194,19 @@ impl RateState {
 
     /// Learns from `replies`.
     pub(crate) fn observe(&mut self, replies: Replies, bounds: Bounds, now: Seconds) {
-        if replies.accepted() > 0 {
+        if let Some(pause) = &mut self.pause {
+            pause.rejected += replies.rejected;
+            pause.greylisted += replies.greylisted;
+        }
+        // Each probe is a new recipient, so a server that greylists all of them would never accept one.
+        let only_greylists = self.pause.is_some_and(|pause| pause.greylisted >= MIN_REFUSALS);
+        if replies.accepted() > 0 || only_greylists {
             let was_blocked = std::mem::take(&mut self.streak).is_block();
             if was_blocked {
                 return self.end_block(bounds, now);
             }
         }
         self.streak += replies.streak;
-        if let Some(pause) = &mut self.pause {
-            pause.rejected += replies.rejected;
-        }
         // The wording of a block reply can change, and a restarted worker knows no witnesses.
         let is_still_blocked = replies.streak.refusals > 0
             || self.pause.is_some_and(|pause| pause.rejected >= MIN_REFUSALS);
@@ -219,7 +227,7 @@ impl RateState {
                     self.unnamed.observe(&replies, rate, now);
                 }
                 if self.is_alarmed() || self.is_blocked() {
-                    let first = Pause { since: now, length: 0.0, total: 0.0, rejected: 0 };
+                    let first = Pause { since: now, ..Pause::default() };
                     self.pause_for(FIRST_PAUSE, first, now);
                 } else if self.unnamed.holds_rate() {
                     self.begin_step(self.step.until - now, now);
@@ -250,7 +258,7 @@ impl RateState {
 
     fn pause_for(&mut self, length: Seconds, pause: Pause, now: Seconds) {
         let total = pause.total + length;
-        self.pause = Some(Pause { length, total, rejected: 0, ..pause });
+        self.pause = Some(Pause { length, total, rejected: 0, greylisted: 0, ..pause });
         self.valid_from = now + length;
     }
 

@@ -27,6 +27,8 @@ pub enum Answer<'a> {
     /// A block reply to mail of this class, which applies to the whole scope. Record it before the
     /// matching [`Self::Unnamed`].
     Blocked(&'a Reply, Class, Witness),
+    /// Greylisting. It counts only during a block, which ends if the provider says nothing else.
+    Greylisted,
     /// A rate-limit reply.
     TooFast(&'a Reply),
     /// A reply that reports a per-connection message limit, after this many messages.
@@ -170,6 +172,7 @@ impl Tracker {
     pub(crate) fn record(&mut self, answer: Answer<'_>, began: Timestamp) -> bool {
         let pace = &self.state.pace;
         let is_current = match answer {
+            Answer::Greylisted => pace.is_blocked(),
             _ if seconds(began) >= pace.valid_from() => true,
             Answer::Accepted(_) => pace.is_ended_by(seconds(began)),
             Answer::Blocked(_, class, _) => pace.exempts(class),
@@ -192,6 +195,7 @@ impl Tracker {
                 self.observations.replies.streak += Streak::of(class, witness);
                 self.record_reply(reply);
             }
+            Answer::Greylisted => self.observations.replies.greylisted += 1,
             Answer::TooFast(reply) => {
                 self.observations.replies.refused += 1;
                 self.record_reply(reply);

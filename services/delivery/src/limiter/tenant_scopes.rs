@@ -88,10 +88,10 @@ impl TenantScopes {
         }
     }
 
-    /// The job's scopes that `provider` blocks.
-    pub(crate) fn blocked(&self, provider: &Provider, job: &Job) -> Vec<Scope> {
-        let watched = self.watched(provider, job).into_iter().map(|(_, one)| one.scope.clone());
-        watched.filter(|scope| self.throttle.is_blocked(scope.clone())).collect()
+    /// Whether `provider` blocks one of the job's scopes.
+    pub(crate) fn is_blocked(&self, provider: &Provider, job: &Job) -> bool {
+        let mut watched = self.watched(provider, job).into_iter();
+        watched.any(|(_, one)| self.throttle.is_blocked(one.scope.clone()))
     }
 
     /// The job's next scope after `passed` that `provider` rate-limits. A scope that was already

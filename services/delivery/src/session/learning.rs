@@ -7,7 +7,7 @@
 use classify::{LimitKind, Refusal, SmtpStage, Subject};
 use model::{Address, BounceClass, Provider, Reply, Timestamp};
 use smtp::client::{Outcome, Party};
-use throttle::{Answer, Attempt, Limits, SlotGuard};
+use throttle::{Answer, Attempt, SlotGuard};
 
 use super::block::Block;
 use super::peer::Permit;
@@ -160,28 +160,17 @@ impl Transaction<'_> {
         self.scopes.record(self.provider, &self.active.job, answer, self.began).await;
     }
 
-    /// Records a refusal that names no block or limit, if the job has probed a block. Returns whether it ends the block.
+    /// Records a refusal that names no block or limit, if the job has probed a block. Returns whether that probe was greylisted.
     async fn record_probe(&self, stage: SmtpStage, reply: &Reply) -> bool {
         let Permit { slot, target } = self.permit;
         let job = &self.active.job;
         let is_source_blocked = self.sender.throttle.is_blocked(&target.path);
-        let blocked_scopes = self.scopes.blocked(self.provider, job);
-        if !is_source_blocked && blocked_scopes.is_empty() {
+        if !is_source_blocked && !self.scopes.is_blocked(self.provider, job) {
             return false;
         }
         let class = self.sender.judge.classifier.judge(stage, reply, self.provider).class;
         match class {
-            // Each probe is a new recipient, so a server that greylists would never accept one.
-            BounceClass::Greylisted => {
-                let accepted = Answer::Accepted(self.attempt());
-                if is_source_blocked {
-                    slot.record(accepted, self.began).await;
-                }
-                for scope in blocked_scopes {
-                    let limits = Limits::until_refused();
-                    self.sender.throttle.record(scope, &limits, accepted, self.began).await;
-                }
-            }
+            BounceClass::Greylisted => self.record(Answer::Greylisted).await,
             BounceClass::InvalidRecipient
             | BounceClass::InactiveMailbox
             | BounceClass::MailboxFull => {}
