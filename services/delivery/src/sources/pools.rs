@@ -89,7 +89,8 @@ impl Eq for ActivePool {}
 
 impl Hash for ActivePool {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        std::ptr::hash(self, state);
+        // Not by address: the order of sites would then differ between two runs of a simulated world.
+        self.members.first().map(|(source, _)| source.name()).hash(state);
     }
 }
 

@@ -15,12 +15,15 @@ mod run;
 mod world;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
 
 use crate::world::World;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The worlds of `make test`, unless `SIMULATION_SEEDS` names others. They take little CPU, and have different shapes.
 const SEEDS: [u64; 12] = [60, 91, 79, 4, 9, 13, 38, 58, 71, 110, 154, 170];
@@ -51,6 +54,18 @@ fn the_scheduler_keeps_its_promises_in_any_world() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_seed_takes_the_same_course_again() -> anyhow::Result<()> {
+    // A world with many sites, whose order matters.
+    const SEED: u64 = 5;
+    let kernel = build_kernel()?;
+    let report = || String::from_utf8(run_child(&kernel, SEED).stderr);
+    let first = report()?;
+    assert!(first.contains("accepted:"), "{first}");
+    assert_eq!(first, report()?);
+    Ok(())
+}
+
 fn seeds() -> anyhow::Result<Vec<u64>> {
     let Ok(seeds) = std::env::var("SIMULATION_SEEDS") else {
         return Ok(SEEDS.to_vec());
@@ -63,7 +78,7 @@ fn build_kernel() -> anyhow::Result<PathBuf> {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/edges/kernel.c");
     let kernel = Path::new(env!("CARGO_TARGET_TMPDIR")).join("simulated-kernel.so");
     // Another run may have the library loaded, so it is replaced and not overwritten.
-    let built = kernel.with_extension(std::process::id().to_string());
+    let built = kernel.with_extension(rand::random::<u64>().to_string());
     let mut compiler = Command::new("cc");
     compiler.args(["-shared", "-fPIC", "-O1", source, "-o"]).arg(&built);
     anyhow::ensure!(compiler.status().context("run cc")?.success(), "{source} does not compile");
@@ -71,17 +86,22 @@ fn build_kernel() -> anyhow::Result<PathBuf> {
     Ok(kernel)
 }
 
-/// Whether the world of `seed` keeps the promises. If not, prints its report.
-fn passes_in_child(kernel: &Path, seed: u64) -> bool {
-    let output = Command::new(std::env::current_exe().unwrap())
+/// Runs the world of `seed` in a process of its own.
+fn run_child(kernel: &Path, seed: u64) -> Output {
+    Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "the_scheduler_keeps_its_promises_in_any_world"])
         .args(["--test-threads=1", "--nocapture"])
         .env("LD_PRELOAD", kernel)
-        // A fifth of the time is in malloc otherwise.
-        .env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=65535:glibc.malloc.top_pad=67108864")
+        // Purging reads the clock, which advances it, at moments that depend on addresses.
+        .env("MIMALLOC_PURGE_DELAY", "-1")
         .env("SIMULATION_SEED", seed.to_string())
         .output()
-        .unwrap();
+        .unwrap()
+}
+
+/// Whether the world of `seed` keeps the promises. If not, prints its report.
+fn passes_in_child(kernel: &Path, seed: u64) -> bool {
+    let output = run_child(kernel, seed);
     if !output.status.success() || std::env::var_os("SIMULATION_LOG").is_some() {
         eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     }
