@@ -20,6 +20,11 @@ impl Flow {
     pub fn of_class(class: Class) -> Self {
         Self { class, tenant: None, is_proven: true }
     }
+
+    /// Whether it is Postrider's own mail.
+    pub fn is_notice(&self) -> bool {
+        self.tenant.as_ref().is_some_and(Tenant::is_operator)
+    }
 }
 
 /// A flow's sort key. Among the waiting flows, the one with the lowest rank is next.
@@ -120,6 +125,13 @@ impl RoundRobin {
     /// Makes bulk mail forfeit its turn to transactional mail.
     pub fn skip_bulk(&mut self) {
         self.classes = Priority::default();
+    }
+
+    /// Gives the next turn to the class that did not have the last one.
+    pub fn alternate_classes(&mut self) {
+        if self.classes.preferred_in_a_row > 0 {
+            self.classes.preferred_in_a_row = Self::PRIORITY;
+        }
     }
 
     fn must_yield(&self, class: Class) -> bool {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use model::{Domain, Reply, Tenant, Timestamp};
+use fair_queue::Flow;
+use model::{Domain, Reply, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::learning::Seconds;
@@ -101,7 +102,9 @@ impl Drop for OwnedSlot {
     fn drop(&mut self) {
         let id = self.id();
         let limit = self.limiter.limits().connections();
-        if self.withdrawn || self.is_renewed() && self.limiter.slot_table().hand_over(id, limit) {
+        // During a block, only the token queue decides who connects.
+        let may_hand_over = self.is_renewed() && !self.limiter.is_blocked();
+        if self.withdrawn || may_hand_over && self.limiter.slot_table().hand_over(id, limit) {
             return;
         }
         let release = Release::new(&self.limiter, id, &self.address, Change::Free);
@@ -173,7 +176,11 @@ impl SlotGuard {
     /// so that no connection is useless.
     ///
     /// The same applies if the ceiling for connections was lowered, or if the path is paused or capped for long.
+    /// During a block, each connection carries one probe, so that refused mail cannot occupy the slots.
     pub fn is_wanted(&self) -> bool {
+        if self.slot.limiter.is_blocked() {
+            return true;
+        }
         let stop = self.slot.limiter.check_open(&self.waiter);
         let mut slot_table = self.slot.limiter.slot_table();
         let id = self.slot.id();
@@ -282,10 +289,10 @@ impl SlotGuard {
         throttle.inner.record(limiter, answer, began).await;
     }
 
-    /// Records that the provider has refused mail of `tenant` to `domain`. From now on, a pause of the path holds
-    /// that mail. After a few domains, it holds all mail of the tenant.
-    pub fn record_refused_mail(&self, tenant: &Tenant, domain: &Domain) {
-        self.slot.limiter.tracker().refused_mail.record(tenant, domain);
+    /// Records that the provider has refused mail of `flow` to `domain`. From now on, a pause of the path holds
+    /// that mail. After a few domains, it holds all mail of the flow.
+    pub fn record_refused_mail(&self, flow: &Flow, domain: &Domain) {
+        self.slot.limiter.tracker().refused_mail.record(flow, domain);
     }
 
     /// Learns that the provider has refused this slot's connection as one too many. The slot is then void. Returns

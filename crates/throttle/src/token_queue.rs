@@ -78,6 +78,12 @@ impl TokenQueue {
         }
     }
 
+    /// Gives the next token to the class that did not get the last one. Probes are too scarce for the usual weights:
+    /// one tenant's refused mail would take eight in a row.
+    pub(crate) fn alternate_classes(&self) {
+        self.order().turns.alternate_classes();
+    }
+
     fn order(&self) -> MutexGuard<'_, Order> {
         self.0.lock()
     }

@@ -1,7 +1,7 @@
 //! The interface of everything that competes for a path within one worker.
 
 use fair_queue::{Flow, Rank, RoundRobin};
-use model::{Class, Domain, Tenant};
+use model::{Class, Domain};
 
 /// Something that opens connections and takes tokens on a path; in a worker, this is a site. Its pointer identifies
 /// it.
@@ -34,9 +34,9 @@ pub trait Waiter: Send + Sync {
     /// its next message.
     fn skip_bulk(&self) {}
 
-    /// The tenant and the recipient domain of each flow's next message. A pause does not hold a tenant until its own
+    /// The flow and the recipient domain of each flow's next message. A pause does not hold a flow until its own
     /// attempts have failed.
-    fn next_messages(&self) -> Vec<(Tenant, Domain)> {
+    fn next_messages(&self) -> Vec<(Flow, Domain)> {
         Vec::new()
     }
 }

@@ -159,6 +159,9 @@ impl Throttle {
 fn count_grant(limiter: &PathLimiter, decided: &Result<SlotGuard, Wait>, waiter: &Arc<dyn Waiter>) {
     if decided.is_ok() {
         limiter.token_queue.served(waiter);
+        if limiter.is_blocked() {
+            limiter.token_queue.alternate_classes();
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fair_queue::{FairQueue, Flow, Rank, RoundRobin};
-use model::{Class, Domain, Provider, Tenant};
+use model::{Class, Domain, Provider};
 use parking_lot::{Mutex, MutexGuard};
 use routing::Route;
 use throttle::Waiter;
@@ -419,10 +419,10 @@ impl Waiter for Site {
         self.lock().waiting.skip_bulk();
     }
 
-    fn next_messages(&self) -> Vec<(Tenant, Domain)> {
+    fn next_messages(&self) -> Vec<(Flow, Domain)> {
         let state = self.lock();
-        let jobs = state.waiting.firsts().map(|(_, first)| &first.active.job);
-        jobs.map(|job| (job.tenant.clone(), job.destination().clone())).collect()
+        let jobs = state.waiting.firsts().map(|(_, first)| &first.active);
+        jobs.map(|active| (active.flow(), active.job.destination().clone())).collect()
     }
 }
 

@@ -8,14 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::AddAssign;
 
-use model::{Address, Class, Domain, Tenant};
+use fair_queue::Flow;
+use model::{Address, Class, Domain};
 use serde::{Deserialize, Serialize};
 
 /// A block needs this many refusals in a row, from this many witnesses.
 pub(super) const MIN_REFUSALS: u32 = 10;
 const MIN_WITNESSES: u32 = 3;
-/// Once the provider has refused this many tenants in a row, a pause holds all others, too.
-const MAX_REFUSED_TENANTS: usize = 10;
+/// Once the provider has refused this many flows in a row, a pause holds all others, too. A tenant has up to four.
+const MAX_REFUSED_FLOWS: usize = 20;
 
 /// The party that could have caused a rejection. Rejections with the same witness are not
 /// independent evidence.
@@ -65,24 +66,25 @@ impl AddAssign for Streak {
     }
 }
 
-/// The recipient domains at which each tenant's mail has failed in this worker, since the provider last accepted any.
+/// The recipient domains at which each flow's mail has failed in this worker, since the provider last accepted any.
 ///
 /// A pause holds only the mail that this covers, because a tenant can provoke one with domains that it hosts at the
-/// provider, and can have other tenants send to them.
+/// provider, and can have other tenants send to them. By flow, so that a campaign to dead hosts does not speak for its
+/// tenant's password resets.
 #[derive(Debug, Default)]
-pub(crate) struct RefusedMail(BTreeMap<Tenant, BTreeSet<Domain>>);
+pub(crate) struct RefusedMail(BTreeMap<Flow, BTreeSet<Domain>>);
 
 impl RefusedMail {
-    pub(crate) fn record(&mut self, tenant: &Tenant, domain: &Domain) {
-        if !self.covers(tenant, domain) {
-            self.0.entry(tenant.clone()).or_default().insert(domain.clone());
+    pub(crate) fn record(&mut self, flow: &Flow, domain: &Domain) {
+        if !self.covers(flow, domain) {
+            self.0.entry(flow.clone()).or_default().insert(domain.clone());
         }
     }
 
-    /// Whether mail of `tenant` to `domain` can be expected to be refused.
-    pub(crate) fn covers(&self, tenant: &Tenant, domain: &Domain) -> bool {
-        self.0.len() >= MAX_REFUSED_TENANTS
-            || self.0.get(tenant).is_some_and(|domains| {
+    /// Whether mail of `flow` to `domain` can be expected to be refused.
+    pub(crate) fn covers(&self, flow: &Flow, domain: &Domain) -> bool {
+        self.0.len() >= MAX_REFUSED_FLOWS
+            || self.0.get(flow).is_some_and(|domains| {
                 domains.len() >= MIN_WITNESSES as usize || domains.contains(domain)
             })
     }
@@ -97,7 +99,7 @@ pub(super) fn bit(value: &impl Hash) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use model::{Path, Provider, Rate, Reply};
+    use model::{Path, Provider, Rate, Reply, Tenant};
 
     use super::*;
     use crate::learning::tracker::{Answer, Attempt, Tracker};
@@ -211,12 +213,12 @@ mod tests {
         assert!(sender.pause(Class::Transactional) > 0.0);
     }
 
-    impl Waiter for (Tenant, Domain) {
+    impl Waiter for (Flow, Domain) {
         fn next_class(&self) -> Option<Class> {
             Some(Class::Bulk)
         }
 
-        fn next_messages(&self) -> Vec<(Tenant, Domain)> {
+        fn next_messages(&self) -> Vec<(Flow, Domain)> {
             vec![self.clone()]
         }
     }
@@ -227,7 +229,8 @@ mod tests {
         sender.block(MIN_REFUSALS, Class::Bulk, Witness::PROVIDER);
         let mut probes = 0;
         for (tenant, domain) in messages {
-            let message: (Tenant, Domain) = (tenant, domain.parse().unwrap());
+            let flow = Flow { tenant: Some(tenant), ..Flow::of_class(Class::Bulk) };
+            let message: (Flow, Domain) = (flow, domain.parse().unwrap());
             if sender.tracker.may_probe(&message) {
                 sender.tracker.refused_mail.record(&message.0, &message.1);
                 probes += 1;
@@ -242,7 +245,7 @@ mod tests {
         let domain = |number: u32| format!("d{number}.test");
         assert_eq!(probes((0..100).map(|_| (tenant(0), domain(0)))), 1);
         assert_eq!(probes((0..100).map(|number| (tenant(0), domain(number / 2)))), 3);
-        assert_eq!(probes((0..100).map(|number| (tenant(number / 2), domain(0)))), 10);
+        assert_eq!(probes((0..100).map(|number| (tenant(number / 2), domain(0)))), 20);
         assert_eq!(probes((0..100).map(|_| (Tenant::operator(), domain(0)))), 100);
     }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use fair_queue::Flow;
 use model::{Class, Domain, Reply, Tenant, Timestamp, without_addresses};
 
 use super::block::{RefusedMail, Streak, Witness};
@@ -127,8 +128,8 @@ impl Tracker {
 
     /// Whether `waiter` may probe at once, because it has a notice, or mail that was not refused yet.
     pub(crate) fn may_probe(&self, waiter: &dyn Waiter) -> bool {
-        let is_exempt = |(tenant, domain): &(Tenant, Domain)| {
-            tenant.is_operator() || !self.refused_mail.covers(tenant, domain)
+        let is_exempt = |(flow, domain): &(Flow, Domain)| {
+            flow.is_notice() || !self.refused_mail.covers(flow, domain)
         };
         self.state.pace.is_closed() && waiter.next_messages().iter().any(is_exempt)
     }

@@ -11,16 +11,16 @@ use tokio::time::sleep;
 use crate::server::RedisServer;
 use crate::worker::{Worker, path};
 
-/// A site with bulk mail of one tenant.
-struct SiteOf(&'static str);
+/// A site with mail of one tenant and class.
+struct SiteOf(&'static str, Class);
 
 impl Waiter for SiteOf {
     fn next_class(&self) -> Option<Class> {
-        Some(Class::Bulk)
+        Some(self.1)
     }
 
     fn flow(&self) -> Flow {
-        Flow { tenant: self.0.parse().ok(), ..Flow::of_class(Class::Bulk) }
+        Flow { tenant: self.0.parse().ok(), ..Flow::of_class(self.1) }
     }
 }
 
@@ -38,13 +38,22 @@ async fn reject_and_wait(worker: &Worker, scope: &Scope, limits: &Limits) {
 
 #[tokio::test]
 async fn the_tenant_that_asks_first_does_not_get_every_probe() {
+    second_probe_goes_to_the_other_tenant(Class::Bulk).await;
+}
+
+#[tokio::test]
+async fn probes_alternate_between_the_classes() {
+    second_probe_goes_to_the_other_tenant(Class::Transactional).await;
+}
+
+async fn second_probe_goes_to_the_other_tenant(rivals_class: Class) {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     let there = path("big");
     let scope = Scope::Path(there.clone());
     let limits = Limits::until_refused();
-    let rival: Arc<dyn Waiter> = Arc::new(SiteOf("rival"));
-    let acme: Arc<dyn Waiter> = Arc::new(SiteOf("acme"));
+    let rival: Arc<dyn Waiter> = Arc::new(SiteOf("rival", rivals_class));
+    let acme: Arc<dyn Waiter> = Arc::new(SiteOf("acme", Class::Bulk));
 
     reject_and_wait(&worker, &scope, &limits).await;
     drop(worker.slot(&there, &limits, &rival).await.unwrap());
@@ -55,5 +64,6 @@ async fn the_tenant_that_asks_first_does_not_get_every_probe() {
         slot = worker.slot(&there, &limits, &rival) => ("rival", slot),
         slot = worker.slot(&there, &limits, &acme) => ("acme", slot),
     };
-    assert_eq!((tenant, slot.is_ok()), ("acme", true));
+    assert_eq!(tenant, "acme");
+    assert!(slot.unwrap().is_wanted(), "a connection carries one probe");
 }

@@ -32,7 +32,7 @@ impl Block<'_> {
         let (class, witness) = self.site.peek(|next| (next.job.class, self.witness(next)))?;
         // A notice to the operator is attempted even during a pause, so only its retry schedule
         // holds it back.
-        let has_notice = self.site.next_messages().iter().any(|(tenant, _)| tenant.is_operator());
+        let has_notice = self.site.next_messages().iter().any(|(flow, _)| flow.is_notice());
         let is_paused = self.record_for_source(class, witness).await && !has_notice;
         Some(if is_paused { Reaction::Paused } else { Reaction::Counted })
     }

@@ -62,7 +62,7 @@ pub(super) async fn record_outcome(
     let read = |reply: &Reply| RefusalEffect::of(sender, &hop.provider, stage, reply);
     let meaning = read(&refusal.reply);
     if meaning != RefusalEffect::Other {
-        permit.slot.record_refused_mail(&active.job.tenant, active.job.destination());
+        permit.slot.record_refused_mail(&active.flow(), active.job.destination());
     } else if transaction.record_probe(stage, &refusal.reply).await {
         return None;
     }
@@ -174,7 +174,7 @@ impl Transaction<'_> {
             BounceClass::InvalidRecipient
             | BounceClass::InactiveMailbox
             | BounceClass::MailboxFull => {}
-            _ => slot.record_refused_mail(&job.tenant, job.destination()),
+            _ => slot.record_refused_mail(&self.active.flow(), job.destination()),
         }
         class == BounceClass::Greylisted
     }

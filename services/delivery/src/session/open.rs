@@ -73,8 +73,8 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedCo
             }
             let mut reaction = None;
             if let Some(permit) = &permit {
-                for (tenant, domain) in site.next_messages() {
-                    permit.slot.record_refused_mail(&tenant, &domain);
+                for (flow, domain) in site.next_messages() {
+                    permit.slot.record_refused_mail(&flow, &domain);
                 }
                 if failure.reply.is_none() {
                     permit.slot.release_token();
