@@ -1,9 +1,11 @@
 //! Load shedding for slow sites: decides what the jobs wait for, and which of them move to a
 //! waitlist (docs/internals/scheduler.md).
 //!
-//! A site is slow if a job has waited for it for [`PATIENCE`]. Its jobs then count against the buffer for their cause,
+//! A site is slow if a job has waited for it for [`PATIENCE`], or if it may send nothing. Its jobs then count against the buffer for their cause,
 //! and those without room there return to the queue without an attempt. A site is not slow while its jobs wait because the
 //! worker is short of CPU: moving them would only add work (ADR 56).
+
+use std::time::Duration;
 
 use model::Domain;
 use queue::{Tag, WaitReason};
@@ -111,8 +113,8 @@ impl Site {
     }
 
     /// Measures the site. If it is slow, removes the jobs that have no room in their buffers, each with the cause of its
-    /// waitlist. Call it once a second.
-    pub(crate) fn shed(&self) -> Vec<(ActiveJob, WaitReason)> {
+    /// waitlist. Call it once a second. `rate_limit` is in messages per second.
+    pub(crate) fn shed(&self, rate_limit: Option<f64>) -> Vec<(ActiveJob, WaitReason)> {
         let mut state = self.lock();
         let now = Instant::now();
         let taken = state.taken;
@@ -121,9 +123,11 @@ impl Site {
             state.worker_was_slow_at = Some(now);
         }
         let oldest = state.waiting.firsts().map(|(_, first)| first.since).min();
+        // Otherwise each of several paused sites would hold all admissions for `PATIENCE` in its turn.
+        let patience = if rate_limit == Some(0.0) { Duration::ZERO } else { PATIENCE };
         if oldest
             .and(oldest.max(state.worker_was_slow_at))
-            .is_none_or(|since| now < since + PATIENCE)
+            .is_none_or(|since| now < since + patience)
         {
             return Vec::new();
         }
@@ -138,6 +142,7 @@ impl Site {
             if has_admission && condition.is_unanswered && condition.is_large {
                 window_permit.record_failing(&job.tenant);
             }
+            window_permit.set_rate_limit(&job.tenant, cause, rate_limit);
             let must_leave = !window_permit.wait_for(&job.tenant, cause);
             causes.extend(must_leave.then_some(cause));
             must_leave
