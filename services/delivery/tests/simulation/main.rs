@@ -19,6 +19,9 @@ use std::process::{Command, Output};
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt;
+use tracing_subscriber::prelude::*;
 
 use crate::world::World;
 
@@ -111,9 +114,11 @@ fn passes_in_child(kernel: &Path, seed: u64) -> bool {
 fn simulate(seed: u64) -> anyhow::Result<()> {
     let world = World::draw(seed);
     let control = run::run(&world.control())?;
+    // The log must not change the world's course. So the clock is read in any case, and the filter has no hash maps.
+    let uptime = fmt::time::uptime();
     if let Ok(filter) = std::env::var("SIMULATION_LOG") {
-        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-        log.with_timer(tracing_subscriber::fmt::time::uptime()).init();
+        let log = fmt::layer().with_timer(uptime).with_writer(std::io::stderr);
+        tracing_subscriber::registry().with(filter.parse::<Targets>()?).with(log).init();
     }
     let outcome = run::run(&world)?;
     eprintln!("Seed {seed}: {}", properties::timeline(&world, &outcome));

@@ -26,6 +26,7 @@ enum { FIRST_REFUSING = 100, FIRST_DEAD = 200 };
 
 static const int64_t SECOND = 1000000000;
 static const int64_t START = 1800000000;
+static const int64_t TICK = 100;
 
 static int64_t elapsed;
 static uint64_t random_state;
@@ -44,10 +45,16 @@ __attribute__((constructor)) static void start(void) {
 int clock_gettime(clockid_t clock, struct timespec *time) {
     (void)clock;
     // No two readings are equal, as on a real machine.
-    elapsed += 100;
+    elapsed += TICK;
     time->tv_sec = START + elapsed / SECOND;
     time->tv_nsec = elapsed % SECOND;
     return 0;
+}
+
+// Takes back the clock reading of each log line, so that a world takes the same course with its log.
+ssize_t write(int file, const void *bytes, size_t length) {
+    if (file == STDERR_FILENO) elapsed -= TICK;
+    return syscall(SYS_write, file, bytes, length);
 }
 
 int epoll_wait(int epoll, struct epoll_event *events, int most, int milliseconds) {
