@@ -20,6 +20,10 @@ const LARGEST_SLOWDOWN: f64 = 1.3;
 const MOST_THROTTLED_CONNECTIONS: usize = 10;
 /// The attempts that one worker may make for one campaign at a domain that blocks it.
 const BLOCKED_ATTEMPTS: u32 = 100;
+/// A domain is paused after this many refusals.
+const MIN_BACKLOG: u32 = 10;
+/// With its jitter. The jobs of named campaigns begin with their second attempt.
+const SECOND_RETRY_DELAY: Duration = Duration::from_secs(360);
 /// The jobs that ingest can make ready without a worker: five credits, the reserve, and those in flight.
 const MOST_UNPULLED: usize = 6 * 128 + 512;
 
@@ -173,8 +177,9 @@ fn backoff(world: &World, outcome: &Outcome) -> Vec<String> {
         }
         let first = campaigns.iter().filter_map(|(_, all)| Some(all.first()?.1)).min();
         // A few messages for each domain show no block, and follow the retry schedule.
-        let is_paused = blocked > 0 && group.domains <= 40;
-        if let Some(first) = first.filter(|first| is_paused && *first > 2 * BLOCKS_END) {
+        let is_paused = campaigns.iter().any(|(it, _)| it.messages >= MIN_BACKLOG * group.domains);
+        let latest = BLOCKS_END + if is_paused { BLOCKS_END } else { SECOND_RETRY_DELAY };
+        if let Some(first) = first.filter(|first| blocked > 0 && *first > latest) {
             violations.push(format!("group {number} got its first mail at {first:.0?}"));
         }
     }
