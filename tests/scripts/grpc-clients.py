@@ -99,13 +99,13 @@ def start_ingests(folder):
 
 
 class Client:
-    def __init__(self, language, folder):
+    def __init__(self, language, folder, server=f"https://{NAME}:{PORT}", stderr=None):
         self.language = language
         self.recipients = []
         *setup, run = COMMANDS[language]
         script = "\n".join([line for line in setup if line.startswith("cd ")] + [f"exec {run}"])
-        settings = {"POSTRIDER_SERVER": f"https://{NAME}:{PORT}", "POSTRIDER_API_KEY": KEY, "POSTRIDER_CA_FILE": f"{folder}/ca.pem"}
-        self.process = subprocess.Popen(["bash", "-ec", script], env=settings | {"PATH": os.environ["PATH"]}, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        settings = {"POSTRIDER_SERVER": server, "POSTRIDER_API_KEY": KEY, "POSTRIDER_CA_FILE": f"{folder}/ca.pem"}
+        self.process = subprocess.Popen(["bash", "-ec", script], env=settings | {"PATH": os.environ["PATH"]}, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, text=True)
 
     def send(self, order, recipient):
         print(order, recipient, file=self.process.stdin, flush=True)
@@ -129,10 +129,18 @@ class Client:
         assert re.search(r"failed: INVALID_FIELD \[.?idempotency_key", answer), f"{self.language}: {answer[1000:]!r}"
 
 
+def check_wrong_servers(language, folder):
+    for server in [f"{NAME}:{PORT}", f"{ADDRESSES[0]}:{PORT}", f"grpc://{NAME}:{PORT}"]:
+        process = Client(language, folder, server, subprocess.PIPE).process
+        _, log = process.communicate()
+        assert process.returncode != 0 and "needs http:// or https://" in log, f"{language}, {server}: {log!r}"
+
+
 def run(folder):
     start_ingests(folder)
     clients = [Client(language, folder) for language in COMMANDS]
     threads = ThreadPoolExecutor(len(clients))
+    list(threads.map(lambda language: check_wrong_servers(language, folder), COMMANDS, timeout=PATIENCE))
     list(threads.map(Client.send_many, clients, timeout=PATIENCE))
     list(threads.map(Client.check_error_details, clients, timeout=PATIENCE))
 

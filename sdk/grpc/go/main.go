@@ -5,6 +5,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"math/rand/v2"
@@ -39,6 +40,9 @@ var (
 )
 
 func connect(server string) (*grpc.ClientConn, error) {
+	if !strings.HasPrefix(server, "http://") && !strings.HasPrefix(server, "https://") {
+		return nil, errors.New("POSTRIDER_SERVER needs http:// or https://")
+	}
 	address, err := url.Parse(server)
 	if err != nil {
 		return nil, err

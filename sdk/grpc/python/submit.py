@@ -21,6 +21,8 @@ FINAL = {0, 3, 9}
 
 
 def connect(server):
+    if not server.startswith(("http://", "https://")):
+        raise ValueError("POSTRIDER_SERVER needs http:// or https://")
     url = urlsplit(server)
     options = [
         ("grpc.service_config", Path("../service_config.json").read_text()),

@@ -35,7 +35,8 @@ struct Client {
 
 /// Balances calls over all addresses of `server`. tonic does not look them up by itself.
 async fn connect(server: &Uri) -> anyhow::Result<Channel> {
-    let scheme = server.scheme_str().context("POSTRIDER_SERVER needs http:// or https://")?;
+    let scheme = server.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"));
+    let scheme = scheme.context("POSTRIDER_SERVER needs http:// or https://")?;
     let host = server.host().context("POSTRIDER_SERVER needs a host")?;
     let tls = ClientTlsConfig::new().domain_name(host);
     let tls = match env::var_os("POSTRIDER_CA_FILE") {

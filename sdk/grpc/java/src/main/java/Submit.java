@@ -42,7 +42,11 @@ public class Submit {
   /** The codes of a recipient that a retry does not change: accepted, malformed, suppressed. */
   static final Set<Integer> FINAL = Set.of(Code.OK.value(), Code.INVALID_ARGUMENT.value(), Code.FAILED_PRECONDITION.value());
 
-  static ManagedChannel connect(URI server) throws IOException {
+  static ManagedChannel connect(String url) throws IOException {
+    if (!url.startsWith("http://") && !url.startsWith("https://")) {
+      throw new IllegalArgumentException("POSTRIDER_SERVER needs http:// or https://");
+    }
+    var server = URI.create(url);
     var tls = TlsChannelCredentials.newBuilder();
     if (System.getenv("POSTRIDER_CA_FILE") != null) {
       tls.trustManager(new File(System.getenv("POSTRIDER_CA_FILE")));
@@ -104,7 +108,7 @@ public class Submit {
   }
 
   public static void main(String[] args) throws IOException, InterruptedException {
-    var channel = connect(URI.create(System.getenv().getOrDefault("POSTRIDER_SERVER", "http://127.0.0.1:50051")));
+    var channel = connect(System.getenv().getOrDefault("POSTRIDER_SERVER", "http://127.0.0.1:50051"));
     var metadata = new Metadata();
     metadata.put(Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER), "Bearer " + System.getenv("POSTRIDER_API_KEY"));
     var stub = SubmissionGrpc.newBlockingStub(channel).withInterceptors(MetadataUtils.newAttachHeadersInterceptor(metadata));
