@@ -135,6 +135,12 @@ def check_wrong_servers(language, folder):
         _, log = process.communicate()
         assert process.returncode != 0 and "needs http:// or https://" in log, f"{language}, {server}: {log!r}"
 
+    # The certificate is not valid for this address.
+    process = Client(language, folder, f"https://{ADDRESSES[0]}:{PORT}", subprocess.PIPE).process
+    print("1 ann@gmail.example", file=process.stdin, flush=True)
+    assert any("retrying receipt/1: " in line for line in process.stderr), f"{language} has logged no retry"
+    process.kill()
+
 
 def run(folder):
     start_ingests(folder)

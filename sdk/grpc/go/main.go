@@ -93,6 +93,11 @@ func submit(ctx context.Context, client postriderv1.SubmissionClient, request *p
 		if !again || time.Until(end) < pause {
 			return response, err
 		}
+		if err != nil {
+			log.Printf("retrying %s: %s", request.IdempotencyKey, describe(err))
+		} else {
+			log.Printf("retrying %s: a recipient has a temporary error", request.IdempotencyKey)
+		}
 		select {
 		case <-time.After(pause + rand.N(pause/2)):
 		case <-ctx.Done():

@@ -58,11 +58,14 @@ def submit(stub, request):
                 pause = max(pause, one.error.retry_after.ToTimedelta().total_seconds())
             if all(one.error.code in FINAL for one in response.recipients) or time.monotonic() + pause > end:
                 return response
+            cause = "a recipient has a temporary error"
         except grpc.RpcError as error:
             if retry := detail(error, error_details_pb2.RetryInfo):
                 pause = max(pause, retry.retry_delay.ToTimedelta().total_seconds())
             if not (retry or error.code() in TEMPORARY) or time.monotonic() + pause > end:
                 raise
+            cause = describe(error)
+        print(f"retrying {request.idempotency_key}: {cause}", file=sys.stderr)
         time.sleep(pause * random.uniform(1, 1.5))
         backoff = min(2 * backoff, 30)
 

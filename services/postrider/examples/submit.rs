@@ -74,6 +74,11 @@ impl Client {
             let Some(pause) = pause.filter(|pause| Instant::now() + *pause < end) else {
                 return result;
             };
+            let cause = match &result {
+                Ok(_) => "a recipient has a temporary error".to_owned(),
+                Err(status) => describe(status),
+            };
+            eprintln!("retrying {}: {cause}", message.idempotency_key);
             sleep(pause.mul_f64(rand::random_range(1.0..1.5))).await;
             backoff = (2 * backoff).min(Duration::from_secs(30));
             // The addresses may have changed.

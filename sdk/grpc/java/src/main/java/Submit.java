@@ -76,6 +76,7 @@ public class Submit {
     var end = Instant.now().plus(RETRY_FOR);
     for (long backoffMillis = 250; ; backoffMillis = Math.min(2 * backoffMillis, 30_000)) {
       long pauseMillis = backoffMillis;
+      var cause = "a recipient has a temporary error";
       try {
         var response = stub.withDeadlineAfter(DEADLINE_SECONDS, SECONDS).submit(request);
         for (var one : response.getRecipientsList()) {
@@ -95,7 +96,9 @@ public class Submit {
         if (!isTemporary || Instant.now().plusMillis(pauseMillis).isAfter(end)) {
           throw error;
         }
+        cause = describe(error) + (error.getCause() == null ? "" : ": " + error.getCause());
       }
+      System.err.println("retrying " + request.getIdempotencyKey() + ": " + cause);
       Thread.sleep((long) (pauseMillis * (1 + Math.random() / 2)));
     }
   }
