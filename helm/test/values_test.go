@@ -92,6 +92,7 @@ config: { nats: { servers: ["nats://a:4222"] } }`: "config.nats.monitors",
 		`redis: { resources: { limits: { memory: 2GB } } }`:                       `"2GB" is no size`,
 		`simulator: { allInOne: true }`:                                           "simulator.enabled=true",
 		`ingest: { podDisruptionBudget: { minAvailable: 1, maxUnavailable: 1 } }`: "remove one",
+		`monitoring: { otlpEndpoint: "localhost:4318" }`:                          "otlpEndpoint",
 		`config: { delivry: { window: 10 } }`:                                     "delivry",
 	}
 	for values, want := range cases {
