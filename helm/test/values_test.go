@@ -93,6 +93,8 @@ config: { nats: { servers: ["nats://a:4222"] } }`: "config.nats.monitors",
 		`simulator: { allInOne: true }`:                                           "simulator.enabled=true",
 		`ingest: { podDisruptionBudget: { minAvailable: 1, maxUnavailable: 1 } }`: "remove one",
 		`monitoring: { otlpEndpoint: "localhost:4318" }`:                          "otlpEndpoint",
+		`ingest: { autoscaling: { enabled: true, minReplicas: 9 } }`:              "raise maxReplicas",
+		`delivery: { autoscaling: { enabled: true, by: keda, minReplicas: 5 } }`:  "raise maxReplicas",
 		`config: { delivry: { window: 10 } }`:                                     "delivry",
 	}
 	for values, want := range cases {

@@ -1,5 +1,10 @@
 {{/* What scales a Deployment, by its `autoscaling.by`. */}}
 {{- define "postrider.autoscaler" -}}
+{{- $min := int .values.autoscaling.minReplicas -}}
+{{- $max := int .values.autoscaling.maxReplicas -}}
+{{- if gt $min $max -}}
+{{- fail (printf "%s has autoscaling.minReplicas %d, but maxReplicas %d: raise maxReplicas" .name $min $max) -}}
+{{- end -}}
 {{- if eq (.values.autoscaling.by | default "cpu") "keda" -}}
 {{ include "postrider.scaledObject" . }}
 {{- else -}}
