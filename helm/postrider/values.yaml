@@ -75,7 +75,7 @@ delivery:
   priorityClassName: ""
 
 # SOCKS5 proxies on the nodes that hold your sending addresses, so that workers can run anywhere. Needs config.egress.clients. Workers reach
-# a proxy at RELEASE-egress-NAME:1080. A proxy can override every value below it.
+# a proxy at postrider-egress-NAME:1080 (in a release mail2: mail2-postrider-egress-NAME:1080). A proxy can override every value below it.
 egress:
   passwordSecret: ""     # an existing Secret with the key `password`
   proxies: []
