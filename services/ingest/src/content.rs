@@ -12,6 +12,7 @@ pub(crate) mod summary;
 pub(crate) mod tags;
 pub(crate) mod template;
 pub(crate) mod tls_required;
+mod vendor_options;
 
 use model::Address;
 

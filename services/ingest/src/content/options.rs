@@ -13,6 +13,7 @@ use model::Timestamp;
 
 use super::compose::{decoded, unfolded};
 use super::raw::{OPTION_PREFIX, fields, is, is_option, repaired_header, value};
+use super::vendor_options;
 
 /// The maximum bytes of all such fields together.
 const MAX_OPTION_BYTES: usize = 64 << 10;
@@ -35,12 +36,18 @@ pub(crate) fn with_options(mut request: SubmitRequest) -> Result<SubmitRequest, 
     };
     let mut seen = HashSet::new();
     for HeaderField { name, value } in options {
-        let option = name[OPTION_PREFIX.len()..].to_ascii_lowercase();
+        let line = unfolded(&value);
+        let text = decoded(&line);
+        if let Some(checked) = vendor_options::check(&name, &text) {
+            violations.check(name, checked);
+            continue;
+        }
+        let option = name.get(OPTION_PREFIX.len()..).unwrap_or_default().to_ascii_lowercase();
         if OWN_OUTPUT.contains(&&*option) {
             continue;
         }
         let read = if seen.insert(option.clone()) {
-            read(&option, &decoded(&unfolded(&value)), &mut request)
+            read(&option, &text, &mut request)
         } else {
             Err("is there twice; keep one".to_owned())
         };
@@ -79,7 +86,7 @@ fn within_limit(
     };
     let options = options.take_while(fits).collect();
     if bytes > MAX_OPTION_BYTES {
-        let problem = "has more than 64 KiB of X-Postrider- fields; shorten them";
+        let problem = "has more than 64 KiB of X-Postrider- fields, X-SMTPAPI or X-Mailgun-Recipient-Variables; shorten them";
         violations.add(field, problem);
     }
     options
@@ -231,6 +238,31 @@ mod tests {
         let hops = |count| read_from(raw(&"Received: by x\r\n".repeat(count)), &none);
         assert!(hops(100).is_ok());
         assert!(hops(101).unwrap_err().contains("forwarding loop"));
+    }
+
+    #[test]
+    fn options_of_other_vendors_are_refused_if_the_mail_depends_on_them() {
+        let none = SubmitRequest::default();
+        let with = |field: &str| options(&format!("{field}\r\n"), &none);
+        for (field, expected) in [
+            (r#"X-SMTPAPI: {"to":["a@x.example"]}"#, "RCPT TO"),
+            ("x-smtpapi: {\"su\r\n b\":{\"-a-\":[1]}}", "\"sub\" is not supported"),
+            (r#"X-SMTPAPI: {"section":{"a":"b"}}"#, "a finished message"),
+            (r#"X-SMTPAPI: {"filters":{"templates":{"settings":{"enable":1}}}}"#, "templates"),
+            (r#"X-SMTPAPI: {"send_at":1800000000}"#, "X-Postrider-Send-At"),
+            ("X-SMTPAPI: {", "X-SMTPAPI: is not valid JSON"),
+            (r#"X-Mailgun-Recipient-Variables: {"a@x.example":{"a":1}}"#, "a finished message"),
+        ] {
+            let refused = with(field).unwrap_err();
+            assert!(refused.contains(expected), "{refused}");
+        }
+        for field in [
+            r#"X-SMTPAPI: {"to":[],"sub":{},"send_at":"","unique_args":{"a":1}}"#,
+            r#"X-SMTPAPI: {"filters":{"templates":{"settings":{"enable":0}}}}"#,
+            "X-Mailgun-Recipient-Variables: {}",
+        ] {
+            assert_eq!(with(field).unwrap(), none);
+        }
     }
 
     #[test]

@@ -20,6 +20,7 @@ pub(crate) use smtp::mime::{LINE_LIMIT, with_crlf};
 use self::author::Author;
 use self::charset::Charset;
 pub(crate) use self::header::repaired_header;
+use super::vendor_options;
 
 /// The beginning of the names of the fields that set options.
 pub(crate) const OPTION_PREFIX: &str = "X-Postrider-";
@@ -202,10 +203,12 @@ pub(crate) fn is(field: &[u8], name: &str) -> bool {
     actual.is_some_and(|actual| actual.eq_ignore_ascii_case(name.as_bytes()))
 }
 
-/// Whether a header field, or its name, begins with `X-Postrider-`.
+/// Whether a header field, or its name, begins with `X-Postrider-` or has another vendor's options.
 pub(crate) fn is_option(field: &[u8]) -> bool {
     let begin = field.get(..OPTION_PREFIX.len());
     begin.is_some_and(|begin| begin.eq_ignore_ascii_case(OPTION_PREFIX.as_bytes()))
+        || is(field, vendor_options::SENDGRID)
+        || is(field, vendor_options::MAILGUN)
 }
 
 /// The value of `field`, including its folded lines.

@@ -164,4 +164,8 @@ fn the_senders_class_and_campaign_come_first() {
 fn options_and_the_token_of_an_earlier_delivery_are_not_sent() {
     let draft = check(raw("X-Postrider-Token: old\r\nX-Postrider-Tags: a=1")).unwrap();
     assert!(!String::from_utf8_lossy(&draft.content).contains("X-Postrider-"));
+    for name in ["X-SMTPAPI", "X-Mailgun-Recipient-Variables"] {
+        let draft = check(raw(&format!("{name}: {{}}"))).unwrap();
+        assert!(!String::from_utf8_lossy(&draft.content).contains(name));
+    }
 }
