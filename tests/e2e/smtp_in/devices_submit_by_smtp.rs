@@ -90,6 +90,9 @@ async fn refusals_are_logged(cluster: &Cluster) -> anyhow::Result<()> {
     ensure!(has(["orders@acme.example", "the user is wrong"]), "{log}");
     ensure!(has(["client refused", "530 5.7.0"]), "{log}");
     ensure!(!log.contains(key), "{log}");
+    let mut client = cluster.dialogue(Ipv4Addr::new(127, 0, 0, 3)).await?;
+    let said = client.log_in("acme", &format!("SG.{key}")).await?;
+    ensure!(said.starts_with("235"), "a key with SendGrid's prefix is refused: {said}");
     Ok(())
 }
 

@@ -74,7 +74,7 @@ impl Access {
         credentials: &Credentials,
         client: IpAddr,
     ) -> Result<VerifiedKey, LoginError> {
-        let secret = credentials.password.expose_secret();
+        let secret = self.secret(credentials);
         let verified = self.keys.verify(secret, client, &[Scope::Send])?;
         let tenant = verified.tenant();
         let user = credentials.user.trim();
@@ -87,7 +87,15 @@ impl Access {
 
     /// The tenant's key in `credentials`, even if it no longer works.
     pub(super) fn recognize(&self, credentials: &Credentials) -> Option<Arc<ApiKey>> {
-        self.keys.recognize(credentials.password.expose_secret())
+        self.keys.recognize(self.secret(credentials))
+    }
+
+    /// The password, without the prefix that users add for SendGrid's clients. A key that was
+    /// imported from SendGrid has the prefix as a part of its secret.
+    fn secret<'a>(&self, credentials: &'a Credentials) -> &'a str {
+        let password: &str = credentials.password.expose_secret();
+        let bare = password.strip_prefix("SG.");
+        bare.filter(|_| self.keys.recognize(password).is_none()).unwrap_or(password)
     }
 
     /// The user for the log. Some people give an API key as the user, so it is shown only if it is too short for a
