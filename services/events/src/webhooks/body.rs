@@ -4,7 +4,7 @@ use api::StoredWebhook;
 use api::v1::{Event, EventKind, SuppressionReason, WebhookFormat};
 use bytes::Bytes;
 use dialects::{mailgun, resend, sendgrid, ses};
-use model::{JobId, Timestamp, WebhookId};
+use model::{JobId, MessageId, Timestamp, WebhookId};
 use serde_json::{Value, json};
 
 use super::json::write_envelope;
@@ -37,6 +37,9 @@ pub(super) fn test_request(webhook: &StoredWebhook, now: Timestamp) -> Body {
         webhook: webhook.name.to_string(),
         // Other programs' formats need an address. Nobody can have this one (RFC 2606).
         recipient: "test@postrider.invalid".to_owned(),
+        // Their handlers also expect ids.
+        message_id: MessageId::fresh().to_string(),
+        job_id: JobId::fresh().to_string(),
         ..Event::default()
     };
     build(webhook, &[event], usize::MAX)
@@ -145,18 +148,30 @@ fn listmonk_bounce(event: &Event) -> Value {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_batch_for_sendgrid_is_an_array_that_ends_before_an_erased_event() {
+    fn sendgrid_webhook() -> StoredWebhook {
         let mut shown = api::v1::Webhook { batch_size: 10, ..Default::default() };
         shown.set_format(WebhookFormat::Sendgrid);
-        let webhook = StoredWebhook {
+        StoredWebhook {
             tenant: "acme".parse().unwrap(),
             name: "shop".parse().unwrap(),
             id: WebhookId::fresh(),
             shown,
             sealed_secrets: Bytes::new(),
             tenant_removed_at: None,
-        };
+        }
+    }
+
+    #[test]
+    fn a_test_event_has_ids_like_a_real_one() {
+        let body = test_request(&sendgrid_webhook(), Timestamp::UNIX_EPOCH);
+        let items: Vec<Value> = serde_json::from_slice(&body.bytes).unwrap();
+        let (message, job) = items[0]["sg_message_id"].as_str().unwrap().split_once('.').unwrap();
+        assert!(message.parse::<MessageId>().is_ok() && job.parse::<JobId>().is_ok());
+    }
+
+    #[test]
+    fn a_batch_for_sendgrid_is_an_array_that_ends_before_an_erased_event() {
+        let webhook = sendgrid_webhook();
         let events = ["a@x.example", "b@x.example", "", "c@x.example"].map(|recipient| Event {
             kind: EventKind::Delivered.into(),
             recipient: recipient.into(),
