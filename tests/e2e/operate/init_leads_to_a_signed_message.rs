@@ -67,6 +67,8 @@ async fn the_guides_lead_to_a_signed_message_and_back_from_a_backup() -> anyhow:
     machine.start_simulator().await?;
     let init = machine.with_systemd(steps[1]).await?;
     ensure!(init.code == Some(0) && init.out.contains("v=DKIM1"), "{init:?}");
+    let early = machine.attempt("postrider doctor -o json").await?;
+    ensure!(early.out.contains("has no SPF record"), "{early:?}");
     let page = machine.adapt(PAGE);
     for row in records_in(&page) {
         ensure!(records_in(&init.out).contains(&row), "{row:?} is not in {init:?}");
@@ -100,7 +102,7 @@ async fn arrives_signed(machine: &Machine, recipient: &str) -> anyhow::Result<()
 
 async fn doctor_walks_through_the_list(machine: &Machine) -> anyhow::Result<()> {
     // Ingest looks at the installation's own records once a minute.
-    let doctor = machine.until("postrider doctor", "no fault in").await?;
+    let doctor = machine.until("postrider doctor", "none is missing").await?;
     for check in CHECKED {
         let is_fine = |line: &str| {
             line.strip_prefix("ok").is_some_and(|rest| rest.trim_start().starts_with(check))

@@ -36,12 +36,7 @@ async fn listed(config: &Config, queue: &Queue) -> Vec<Finding> {
         let running =
             Finding::passed("ingest", "running, and has listed the problems of all processes");
         let has_records = problems.iter().all(|problem| problem.kind != DNS_RECORD_WRONG.name);
-        let records = has_records.then(|| {
-            Finding::passed(
-                "records",
-                "ingest has found no fault in the installation's own DNS records",
-            )
-        });
+        let records = if has_records { published_records(config).await } else { None };
         return records
             .into_iter()
             .chain([running])
@@ -57,6 +52,23 @@ async fn listed(config: &Config, queue: &Queue) -> Vec<Finding> {
         Finding::new("ingest", FindingSeverity::Bad, found, "Start `postrider ingest`.")
             .outage_of(Program::Postrider, config),
     ]
+}
+
+/// Looks the installation's records up, because ingest also lists no problem before it has checked them.
+async fn published_records(config: &Config) -> Option<Finding> {
+    let about = "records";
+    let names = config.domains.publishing.as_ref()?;
+    let dns = routing::Records::new(config.delivery.dns_servers.clone()).ok()?;
+    let Ok(Some(problems)) = timeout(ANSWER_TIMEOUT, names.problems(&dns)).await else {
+        let found = "could not be looked up";
+        return Some(Finding::new(about, FindingSeverity::Unknown, found, "Run `doctor` again."));
+    };
+    if let Some(first) = problems.first() {
+        return Some(Finding::new(about, FindingSeverity::Doubtful, &first.summary, &first.remedy));
+    }
+    let spf = &names.spf_include;
+    let host = &names.return_path_host;
+    Some(Finding::passed(about, format!("none is missing at {spf} and {host}")))
 }
 
 async fn ask(queue: &Queue) -> Option<Vec<Problem>> {

@@ -6,7 +6,7 @@ use api::v1::{CheckResult, SourceFinding};
 use model::{DEFAULT_NAME, PoolName, Problem, SourceKind, SourcePlan};
 use records::problems::kinds::DNS_RECORD_WRONG;
 use records::problems::words::sentence;
-use routing::Answer;
+use routing::{Answer, Records};
 
 use super::Checks;
 use crate::domains::PublishedNames;
@@ -15,7 +15,7 @@ impl Checks {
     pub(super) async fn own_dns_records(self: Arc<Self>) -> Option<Vec<Problem>> {
         let (plan, _) = self.tenants.directory.source_plan().ok()?;
         let mut problems = match &self.publishing {
-            Some(names) => self.published(names).await?,
+            Some(names) => names.problems(&self.checker.dns).await?,
             None => Vec::new(),
         };
         // Without its SPF record, every source would fail that check, too.
@@ -31,12 +31,13 @@ impl Checks {
         }
         Some(problems)
     }
+}
 
-    /// Checks the names that the records of sending domains point to.
-    async fn published(&self, names: &PublishedNames) -> Option<Vec<Problem>> {
-        let dns = &self.checker.dns;
-        let spf = &names.spf_include;
-        let host = &names.return_path_host;
+impl PublishedNames {
+    /// Checks that these names have their records. `None` if DNS does not answer.
+    pub async fn problems(&self, dns: &Records) -> Option<Vec<Problem>> {
+        let spf = &self.spf_include;
+        let host = &self.return_path_host;
         let (texts, ipv4, ipv6) = tokio::join!(dns.txt(spf), dns.ipv4(host), dns.ipv6(host));
         let has_spf = match texts {
             Answer::Found(texts) => {
