@@ -250,6 +250,7 @@ mod tests {
             (r#"X-SMTPAPI: {"section":{"a":"b"}}"#, "a finished message"),
             (r#"X-SMTPAPI: {"filters":{"templates":{"settings":{"enable":1}}}}"#, "templates"),
             (r#"X-SMTPAPI: {"send_at":1800000000}"#, "X-Postrider-Send-At"),
+            (r#"X-SMTPAPI: {"asm_group_id":7}"#, "X-Postrider-List"),
             ("X-SMTPAPI: {", "X-SMTPAPI: is not valid JSON"),
             (r#"X-Mailgun-Recipient-Variables: {"a@x.example":{"a":1}}"#, "a finished message"),
         ] {

@@ -11,12 +11,13 @@ pub(super) const MAILGUN: &str = "X-Mailgun-Recipient-Variables";
 const SEND_FINISHED: &str = "send each recipient a finished message";
 const SCHEDULE: &str = "use X-Postrider-Send-At";
 /// The options of X-SMTPAPI that decide who gets what, or when: a JSON pointer, and the remedy.
-const UNSUPPORTED: [(&str, &str); 7] = [
+const UNSUPPORTED: [(&str, &str); 8] = [
     ("/to", "name the recipients in RCPT TO"),
     ("/sub", SEND_FINISHED),
     ("/section", SEND_FINISHED),
     ("/filters/template/settings/enable", SEND_FINISHED),
     ("/filters/templates/settings/enable", SEND_FINISHED),
+    ("/asm_group_id", "name the group in X-Postrider-List"),
     ("/send_at", SCHEDULE),
     ("/send_each_at", SCHEDULE),
 ];
