@@ -178,7 +178,8 @@ impl SlotGuard {
     /// The same applies if the ceiling for connections was lowered, or if the path is paused or capped for long.
     /// During a block, each connection carries one probe, so that refused mail cannot occupy the slots.
     pub fn is_wanted(&self) -> bool {
-        if self.slot.limiter.is_blocked() {
+        let has_served = self.has_served.load(Ordering::Relaxed);
+        if has_served && self.slot.limiter.is_blocked() {
             return true;
         }
         let stop = self.slot.limiter.check_open(&self.waiter);
@@ -187,7 +188,7 @@ impl SlotGuard {
         stop.is_err_and(|wait| wait.retry_after > MAX_STOP)
             || slot_table.is_revoked(id)
             || !slot_table.aside.contains(id) && slot_table.should_yield_to_worker(id)
-            || self.has_served.load(Ordering::Relaxed) && slot_table.should_yield_to_waiter(id)
+            || has_served && slot_table.should_yield_to_waiter(id)
     }
 
     /// Sets the slot aside, because its MX host is slow: frees the slot and its unused token for

@@ -17,7 +17,11 @@ const WATCHED: Duration = Duration::from_secs(5);
 
 /// Two workers, and mail for a provider with these `manners`.
 async fn send_to(manners: &str) -> anyhow::Result<Cluster> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().saying_anything();
+    send_with(Setup::new(PROGRAM), manners).await
+}
+
+async fn send_with(setup: Setup, manners: &str) -> anyhow::Result<Cluster> {
+    let setup = setup.with_cluster_lanes().administered().saying_anything();
     let setup = setup.configured(|config| {
         config.mailsim.providers = vec![odd_provider("strict", Tls::Off, manners)];
     });
@@ -66,6 +70,21 @@ async fn a_blocked_source_is_paused_until_the_operator_resets_it() -> anyhow::Re
     // Ten more probes would take minutes.
     eventually("the pause ends", PATIENCE, async || {
         Ok((cluster.ledger()?.len() >= before + 10).then_some(()))
+    })
+    .await?;
+    cluster.finish().await
+}
+
+/// Each of its probes needs a reservation from Redis, after the connection is open.
+#[tokio::test]
+async fn a_source_with_a_daily_cap_is_probed_and_resumes() -> anyhow::Result<()> {
+    let setup = Setup::new(PROGRAM).configured(|config| {
+        config.delivery.limits.rate = "5/s, 100000/d".to_owned();
+    });
+    let manners = "rcpt first 14: say 550 5.7.1 Your IP address is on our block list";
+    let cluster = send_with(setup, manners).await?;
+    eventually("the pause ends", PATIENCE, async || {
+        Ok((cluster.ledger()?.len() >= 30).then_some(()))
     })
     .await?;
     cluster.finish().await

@@ -65,5 +65,8 @@ async fn second_probe_goes_to_the_other_tenant(rivals_class: Class) {
         slot = worker.slot(&there, &limits, &acme) => ("acme", slot),
     };
     assert_eq!(tenant, "acme");
-    assert!(slot.unwrap().is_wanted(), "a connection carries one probe");
+    let slot = slot.unwrap();
+    assert!(!slot.is_wanted());
+    slot.token(&limits).await;
+    assert!(slot.is_wanted(), "a connection carries one probe");
 }
