@@ -30,7 +30,10 @@ struct Cost {
 #[tokio::test]
 async fn a_long_suppression_list_costs_no_more() -> anyhow::Result<()> {
     let count = sized(2 * CONTESTED, 20_000_000);
-    let setup = Setup::new(PROGRAM).tenant("small");
+    let setup = Setup::new(PROGRAM).tenant("small").configured(|config| {
+        // A rate does not grow while everything bounces.
+        config.delivery.limits.start_rate = "1000/s".to_owned();
+    });
     let mut cluster = setup.administered().saying_anything().start_with(1).await?;
     cluster.administer("guard set --action warn").await?;
     let added = cluster.verbs_of(1)?.run(&["suppression", "add", "one@b.example"]).await?;
