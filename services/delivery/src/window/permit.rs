@@ -120,7 +120,8 @@ impl WindowPermit {
         self.window.state.lock().buffers.get(&self.key(tenant, cause)).has_backlog()
     }
 
-    /// Records how many jobs like this one may leave the buffer for `cause` in a second.
+    /// Records how many jobs like this one may leave the buffer for `cause` in a second. Zero keeps the buffer at
+    /// its usual size, so that probes have a choice of domains.
     pub(crate) fn set_rate_limit(&self, tenant: &Tenant, cause: WaitReason, jobs: Option<f64>) {
         let bytes = jobs.and_then(|jobs| NonZeroU64::new(jobs.ceil() as u64 * self.size));
         self.window.state.lock().buffers.get_mut(&self.key(tenant, cause)).rate_limit = bytes;
