@@ -11,7 +11,10 @@ use queue::{Lane, WaitReason};
 use tokio::time::timeout;
 
 use super::buffers::ends_with_admission;
-use super::{BufferKey, IN_LINE_PART, PATIENCE, State, Window};
+use super::{BufferKey, IN_LINE_PART, State, Window};
+
+/// How long a job waits for admission before it needs room in a buffer. Until then, it can hold up its ready stream.
+const ADMISSION_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A guard for the space that a job takes in the window. Dropping it frees the space.
 #[derive(Debug)]
@@ -86,8 +89,11 @@ impl WindowPermit {
         if is_overfull && !ends_with_admission(cause) && !self.wait_for(tenant, cause) {
             return Err(cause);
         }
-        let mut patience =
-            if self.is_behind_failing() { Duration::ZERO } else { PATIENCE.saturating_sub(age) };
+        let mut patience = if self.is_behind_failing() {
+            Duration::ZERO
+        } else {
+            ADMISSION_PATIENCE.saturating_sub(age)
+        };
         let permit = loop {
             if let Ok(permit) = timeout(patience, &mut admission).await {
                 break permit;
@@ -98,7 +104,7 @@ impl WindowPermit {
             if self.is_behind_failing() {
                 return Ok(());
             }
-            patience = PATIENCE / 5;
+            patience = ADMISSION_PATIENCE / 2;
         };
         *self.admission.lock() = Some(permit);
         if ends_with_admission(cause) {

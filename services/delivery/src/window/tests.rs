@@ -1,8 +1,10 @@
 use fair_queue::Flow;
 use futures_util::FutureExt as _;
+use futures_util::future::join_all;
 use model::Tenant;
 use queue::{LaneMap, Tag, WaitReason};
 use tokio::task::unconstrained;
+use tokio::time::timeout;
 
 use super::*;
 
@@ -131,6 +133,10 @@ async fn new_jobs_that_are_not_admitted_do_not_hold_up_their_stream() {
     let in_line: Vec<_> = (0..480).map(|_| job(&window, None)).collect();
     assert_eq!(window.room_now(lane, class, Stage::Ready), None);
     assert!(window.room_now(lane, Class::Transactional, Stage::Ready).is_some());
+    let asking = in_line.iter().map(|job| job.admit(flow.clone(), &tenant, Duration::ZERO));
+    let waiting = timeout(Duration::from_millis(2100), join_all(asking));
+    assert!(waiting.await.is_err());
+    assert!(window.room_now(lane, class, Stage::Ready).is_some(), "they are in their buffer");
     drop(in_line);
 
     let _backlog = promote(&window, &key("acme", WaitReason::Turn));
