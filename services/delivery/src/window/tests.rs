@@ -60,9 +60,9 @@ async fn a_backlog_stands_still_until_jobs_leave_and_then_follows_their_rate() {
 
 #[tokio::test]
 async fn a_low_rate_limit_leaves_the_backlog_to_other_workers() {
-    let window = window();
     let key = key("acme", destination(1));
     for (rate_limit, kept) in [(Some(5.0), 30), (Some(0.01), 6), (Some(0.0), 240), (None, 240)] {
+        let window = window();
         job(&window, None).set_rate_limit(&key.tenant, key.cause, rate_limit);
         assert_eq!(fill(&window, &key).len(), kept, "{rate_limit:?}");
     }
@@ -141,8 +141,8 @@ async fn new_jobs_that_are_not_admitted_do_not_hold_up_their_stream() {
 
     let _backlog = promote(&window, &key("acme", WaitReason::Turn));
     let began = tokio::time::Instant::now();
-    assert!(admit(PATIENCE / 5).await.is_none());
-    assert_eq!(began.elapsed(), PATIENCE * 4 / 5);
+    assert!(admit(Duration::from_millis(500)).await.is_none());
+    assert_eq!(began.elapsed(), Duration::from_millis(1500));
 }
 
 #[tokio::test]
