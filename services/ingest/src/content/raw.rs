@@ -20,10 +20,12 @@ pub(crate) use smtp::mime::{LINE_LIMIT, with_crlf};
 use self::author::Author;
 use self::charset::Charset;
 pub(crate) use self::header::repaired_header;
-use super::vendor_options;
 
 /// The beginning of the names of the fields that set options.
 pub(crate) const OPTION_PREFIX: &str = "X-Postrider-";
+/// The fields in which other vendors' clients set options.
+pub(crate) const SENDGRID_OPTIONS: &str = "X-SMTPAPI";
+pub(crate) const MAILGUN_OPTIONS: &str = "X-Mailgun-Recipient-Variables";
 /// The maximum bytes of a header section. Large providers accept half of this, or less.
 pub(crate) const HEADER_LIMIT: usize = 1 << 20;
 /// The most bytes without a space that fit on one line after a field's name.
@@ -207,8 +209,8 @@ pub(crate) fn is(field: &[u8], name: &str) -> bool {
 pub(crate) fn is_option(field: &[u8]) -> bool {
     let begin = field.get(..OPTION_PREFIX.len());
     begin.is_some_and(|begin| begin.eq_ignore_ascii_case(OPTION_PREFIX.as_bytes()))
-        || is(field, vendor_options::SENDGRID)
-        || is(field, vendor_options::MAILGUN)
+        || is(field, SENDGRID_OPTIONS)
+        || is(field, MAILGUN_OPTIONS)
 }
 
 /// The value of `field`, including its folded lines.

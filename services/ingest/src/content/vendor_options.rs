@@ -5,8 +5,7 @@
 
 use serde_json::Value;
 
-pub(super) const SENDGRID: &str = "X-SMTPAPI";
-pub(super) const MAILGUN: &str = "X-Mailgun-Recipient-Variables";
+use super::raw::{MAILGUN_OPTIONS, SENDGRID_OPTIONS};
 
 const SEND_FINISHED: &str = "send each recipient a finished message";
 const SCHEDULE: &str = "use X-Postrider-Send-At";
@@ -24,10 +23,10 @@ const UNSUPPORTED: [(&str, &str); 8] = [
 
 /// Checks that the field `name` can be ignored. `None` if it is not one of these fields.
 pub(super) fn check(name: &str, text: &str) -> Option<Result<(), String>> {
-    if name.eq_ignore_ascii_case(SENDGRID) {
+    if name.eq_ignore_ascii_case(SENDGRID_OPTIONS) {
         Some(check_sendgrid(text))
     } else {
-        name.eq_ignore_ascii_case(MAILGUN).then(|| check_mailgun(text))
+        name.eq_ignore_ascii_case(MAILGUN_OPTIONS).then(|| check_mailgun(text))
     }
 }
 
