@@ -1,6 +1,7 @@
 //! A worker cannot sign a campaign as fast as its receivers would accept it. It does not take the receivers for slow,
-//! so it postpones nothing. Transactional mail overtakes the campaign's signatures (ADR 56).
+//! so mail waits only for its turn. Transactional mail overtakes the campaign's signatures (ADR 56).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -53,9 +54,12 @@ async fn a_busy_worker_keeps_sending() -> anyhow::Result<()> {
     let mut arrivals = cluster.arrivals()?;
     let mut arrived = Vec::new();
     cluster.stack()?.start_worker("worker-1")?;
+    let mut postponed = BTreeSet::new();
     let mut wait_for = async |count| {
         eventually("the campaign arrives", PATIENCE * 2, async || {
             arrived.extend(arrivals.more()?.into_iter().map(|entry| entry.time));
+            let subjects = broker::subjects(cluster.nats_url()?).await?.into_iter();
+            postponed.extend(subjects.filter(|subject| subject.contains(".destination")));
             Ok((arrived.len() >= count).then_some(()))
         })
         .await
@@ -72,11 +76,10 @@ async fn a_busy_worker_keeps_sending() -> anyhow::Result<()> {
         arrived.iter().filter(|time| in_worker.contains(*time)).count() as f64
     });
     let overtaking = median(overtaking.collect()).unwrap_or_default();
-    let postponed = broker::streams(cluster.nats_url()?).await?["DB-h0"].state.last_sequence;
     println!(
-        "{overtaking} messages overtook a transactional one; {postponed} writes postponed jobs"
+        "{overtaking} messages overtook a transactional one; waitlists for destinations: {postponed:?}"
     );
-    ensure!(overtaking <= MAX_OVERTAKING && postponed == 0);
+    ensure!(overtaking <= MAX_OVERTAKING && postponed.is_empty());
     cluster.take("worker-1")?.kill().await?;
     cluster.finish().await
 }

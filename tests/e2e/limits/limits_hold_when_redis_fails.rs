@@ -62,10 +62,8 @@ async fn limits_hold_when_redis_is_wiped() -> anyhow::Result<()> {
 async fn hold_through(fault: Fault) -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
         .with_cluster_lanes()
+        .administered()
         .configured(|config| {
-            // A site keeps a fortieth of the window, so nothing is postponed and the test measures
-            // only the limit.
-            config.delivery.window = 100_000;
             config.delivery.limits.rate = format!("{RATE}/s");
             config.delivery.limits.connections = CONNECTIONS;
             config.delivery.limits.messages_per_connection = 50;
@@ -79,9 +77,12 @@ async fn hold_through(fault: Fault) -> anyhow::Result<()> {
     let domains = sized(100, MESSAGES);
     let letters = (0..MESSAGES)
         .map(|number| letter(&format!("customer{number}@d{}.gmail.example", number % domains)));
+    // Otherwise the first worker takes mail from all lanes, and the second runs out of it early.
+    cluster.administer("suspend --tenant acme --for 1h --reason starting").await?;
     submit_all(&api, letters, |answer| books.accepted(answer)).await?;
     // The workers start after the submissions, which a busy machine accepts more slowly than the limit sends.
     cluster.start_workers(2).await?;
+    cluster.administer("resume --tenant acme").await?;
     books.read_until_ended(BEFORE, &mut events, TIMEOUT).await?;
 
     let began = SystemClock.now();

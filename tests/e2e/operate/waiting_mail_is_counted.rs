@@ -45,6 +45,8 @@ async fn waiting_mail_is_counted() -> anyhow::Result<()> {
                 config.delivery.providers = vec![limited("limited", 1)];
                 // So that the mail behind the limit does not fit into the worker.
                 config.delivery.window = sized(100, config.delivery.window);
+                // A rate does not grow while everything is deferred.
+                config.delivery.limits.start_rate = "1000/s".to_owned();
                 config.delivery.retry_delays = vec!["1h".into()];
                 let refusing = RawProvider { policy: Policy::Defer, ..provider("refusing") };
                 config.mailsim.providers.extend([provider("limited"), refusing]);
