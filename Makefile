@@ -178,7 +178,7 @@ proof/cluster: tools $(PROOF_FILES) ## Run the cluster tests at full size (needs
 	GOGC=400 POSTRIDER_PROOF=1 cargo test --locked --release --package tests --test e2e -- --include-ignored --nocapture --test-threads 1 $(TESTS)
 
 # SEEDS=17..18 selects worlds.
-proof/scheduler: ## Check the scheduler's promises in 2,000 simulated worlds
+proof/scheduler: tools ## Check the scheduler's promises in 2,000 simulated worlds
 	SIMULATION_SEEDS=$(or $(SEEDS),0..2000) cargo test --locked --release --package delivery --test simulation -- --nocapture in_any_world
 
 # SABOTAGE="NoQuotas" selects guarantees.

@@ -4,3 +4,4 @@ pub(crate) mod dns;
 pub(crate) mod mx_hosts;
 pub(crate) mod nats;
 pub(crate) mod redis;
+pub(crate) mod throttle_redis;

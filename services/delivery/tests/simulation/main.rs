@@ -37,7 +37,7 @@ fn the_scheduler_keeps_its_promises_in_any_world() -> anyhow::Result<()> {
     if let Ok(seed) = std::env::var("SIMULATION_SEED") {
         return simulate(seed.parse()?);
     }
-    let kernel = build_kernel()?;
+    let libraries = Libraries::build()?;
     let seeds = Mutex::new(seeds()?.into_iter());
     let next_seed = || seeds.lock().next();
     let failed = Mutex::new(Vec::new());
@@ -45,7 +45,7 @@ fn the_scheduler_keeps_its_promises_in_any_world() -> anyhow::Result<()> {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
                 while let Some(seed) = next_seed() {
-                    if !passes_in_child(&kernel, seed) {
+                    if !passes_in_child(&libraries, seed) {
                         failed.lock().push(seed);
                     }
                 }
@@ -61,8 +61,8 @@ fn the_scheduler_keeps_its_promises_in_any_world() -> anyhow::Result<()> {
 fn a_seed_takes_the_same_course_again() -> anyhow::Result<()> {
     // A world with many sites, whose order matters.
     const SEED: u64 = 5;
-    let kernel = build_kernel()?;
-    let report = || String::from_utf8(run_child(&kernel, SEED).stderr);
+    let libraries = Libraries::build()?;
+    let report = || String::from_utf8(run_child(&libraries, SEED).stderr);
     let first = report()?;
     assert!(first.contains("accepted:"), "{first}");
     assert_eq!(first, report()?);
@@ -77,24 +77,37 @@ fn seeds() -> anyhow::Result<Vec<u64>> {
     Ok((first.parse::<u64>()?..end.parse()?).collect())
 }
 
-fn build_kernel() -> anyhow::Result<PathBuf> {
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/edges/kernel.c");
-    let kernel = Path::new(env!("CARGO_TARGET_TMPDIR")).join("simulated-kernel.so");
+/// The compiled C files of `edges`.
+struct Libraries {
+    kernel: PathBuf,
+    redis_clock: PathBuf,
+}
+
+impl Libraries {
+    fn build() -> anyhow::Result<Self> {
+        Ok(Self { kernel: compile("kernel")?, redis_clock: compile("redis_clock")? })
+    }
+}
+
+fn compile(name: &str) -> anyhow::Result<PathBuf> {
+    let source = format!("{}/tests/simulation/edges/{name}.c", env!("CARGO_MANIFEST_DIR"));
+    let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("simulated_{name}.so"));
     // Another run may have the library loaded, so it is replaced and not overwritten.
-    let built = kernel.with_extension(rand::random::<u64>().to_string());
+    let built = library.with_extension(rand::random::<u64>().to_string());
     let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-O1", source, "-o"]).arg(&built);
+    compiler.args(["-shared", "-fPIC", "-O1", &source, "-o"]).arg(&built);
     anyhow::ensure!(compiler.status().context("run cc")?.success(), "{source} does not compile");
-    std::fs::rename(built, &kernel)?;
-    Ok(kernel)
+    std::fs::rename(built, &library)?;
+    Ok(library)
 }
 
 /// Runs the world of `seed` in a process of its own.
-fn run_child(kernel: &Path, seed: u64) -> Output {
+fn run_child(libraries: &Libraries, seed: u64) -> Output {
     Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "the_scheduler_keeps_its_promises_in_any_world"])
         .args(["--test-threads=1", "--nocapture"])
-        .env("LD_PRELOAD", kernel)
+        .env("LD_PRELOAD", &libraries.kernel)
+        .env(edges::throttle_redis::CLOCK_LIBRARY, &libraries.redis_clock)
         // Purging reads the clock, which advances it, at moments that depend on addresses.
         .env("MIMALLOC_PURGE_DELAY", "-1")
         .env("SIMULATION_SEED", seed.to_string())
@@ -103,8 +116,8 @@ fn run_child(kernel: &Path, seed: u64) -> Output {
 }
 
 /// Whether the world of `seed` keeps the promises. If not, prints its report.
-fn passes_in_child(kernel: &Path, seed: u64) -> bool {
-    let output = run_child(kernel, seed);
+fn passes_in_child(libraries: &Libraries, seed: u64) -> bool {
+    let output = run_child(libraries, seed);
     if !output.status.success() || std::env::var_os("SIMULATION_LOG").is_some() {
         eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     }

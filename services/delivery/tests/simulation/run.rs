@@ -20,11 +20,12 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::edges::mx_hosts::MxHosts;
-use crate::edges::{dns, nats, redis};
+use crate::edges::{dns, nats, redis, throttle_redis};
 use crate::world::{BODY, Behaviour, Block, Campaign, Destination, Group, Start, World};
 
 const NATS: &str = "127.0.0.1:4222";
 const REDIS: &str = "127.0.0.1:6379";
+const THROTTLE_REDIS: &str = "127.0.0.1:6380";
 const DNS: &str = "127.0.0.1:53";
 /// As in ingest: the most jobs of one call that are being stored.
 const STORED_AT_ONCE: usize = 256;
@@ -78,6 +79,10 @@ async fn run_to_end(world: Arc<World>) -> anyhow::Result<Outcome> {
     let nats = nats::Server::start(TcpListener::bind(NATS).await?);
     let message_cost = Duration::from_secs(1) / world.capacity;
     let redis = redis::Server::start(TcpListener::bind(REDIS).await?, message_cost);
+    // A single worker runs as in an outage of Redis: its local share is the whole limit.
+    if world.workers.len() > 1 {
+        throttle_redis::start(TcpListener::bind(THROTTLE_REDIS).await?)?;
+    }
     let mx_hosts = MxHosts::start(TcpListener::bind("0.0.0.0:25").await?, &world);
     tokio::spawn(dns::serve(UdpSocket::bind(DNS).await?, Arc::clone(&world)));
     let queue = Queue::connect(queue_settings(NATS, world.lanes)).await?;
@@ -160,10 +165,10 @@ async fn work(
     let tasks = Tasks::new(Shutdown::default());
     // The time for a send lock stands for the CPU, and must not count as an outage.
     let patient = redis_state::Settings { deadline: LONGEST, ..redis_state::Settings::default() };
-    // Without a Redis, each worker keeps to its share of the limits, and learns by itself.
     let assumed_workers = world.workers.len() as u32;
-    let local = throttle::Settings { assumed_workers, ..throttle::Settings::default() };
-    let (throttle, heartbeat) = throttle::Throttle::connect("redis://127.0.0.1:1", local)?;
+    let settings = throttle::Settings { assumed_workers, ..throttle::Settings::default() };
+    let (throttle, heartbeat) =
+        throttle::Throttle::connect(&format!("redis://{THROTTLE_REDIS}"), settings)?;
     tokio::spawn(heartbeat);
     let deps = Deps {
         records: Records::new(&queue, &tasks, tasks.shutdown()),

@@ -100,7 +100,7 @@ static void write_address(const struct name *name, struct sockaddr *address, soc
 
 int socket(int family, int type, int protocol) {
     (void)protocol;
-    if (family == AF_INET) return syscall(SYS_socket, AF_UNIX, type, 0);
+    if (family == AF_INET || family == AF_UNIX) return syscall(SYS_socket, AF_UNIX, type, 0);
     errno = EAFNOSUPPORT;
     return -1;
 }
@@ -124,7 +124,7 @@ int listen(int socket, int backlog) {
 
 // One listener, on 0.0.0.0, plays all MX hosts. It sees the dialled address as that of its peer.
 int connect(int socket, const struct sockaddr *address, socklen_t length) {
-    (void)length;
+    if (address->sa_family == AF_UNIX) return syscall(SYS_connect, socket, address, length);
     struct name peer = name_of(address);
     if (peer.port == htons(SMTP_PORT)) {
         uint8_t network = ntohl(peer.address.s_addr) >> 16;

@@ -91,13 +91,13 @@ impl Server {
     }
 }
 
-fn string(value: Option<&Word>) -> Word {
+pub(super) fn string(value: Option<&Word>) -> Word {
     let encode =
         |value: &Word| [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat();
     value.map_or_else(|| b"$-1\r\n".to_vec(), encode)
 }
 
-async fn read_command(socket: &mut BufReader<TcpStream>) -> anyhow::Result<Vec<Word>> {
+pub(super) async fn read_command(socket: &mut BufReader<TcpStream>) -> anyhow::Result<Vec<Word>> {
     let mut command = Vec::new();
     for _ in 0..read_length(socket).await? {
         let length = read_length(socket).await?;
