@@ -85,16 +85,19 @@ impl RoundRobin {
 
     /// The current rank of `flow`.
     pub fn rank(&self, flow: &Flow) -> Rank {
-        let tenants = match flow.class {
-            Class::Transactional => &self.transactional,
-            Class::Bulk => &self.bulk,
-        };
+        let tenants = self.tenants(flow.class);
         let account = tenants.accounts.get(&flow.tenant).copied().unwrap_or_default();
         Rank {
             class_yields: self.must_yield(flow.class),
             start: account.finish.max(tenants.now),
             destination_yields: account.destinations.must_yield(flow.is_proven),
         }
+    }
+
+    /// The tenants of `class` that were served in the last round, sorted by name.
+    pub fn active_tenants(&self, class: Class) -> impl Iterator<Item = &Option<Tenant>> {
+        let Tenants { now, accounts, .. } = self.tenants(class);
+        accounts.iter().filter(|(_, account)| account.finish >= *now).map(|(tenant, _)| tenant)
     }
 
     /// The class that is next, among those for which `waits` is true.
@@ -131,6 +134,13 @@ impl RoundRobin {
     pub fn alternate_classes(&mut self) {
         if self.classes.preferred_in_a_row > 0 {
             self.classes.preferred_in_a_row = Self::PRIORITY;
+        }
+    }
+
+    fn tenants(&self, class: Class) -> &Tenants {
+        match class {
+            Class::Transactional => &self.transactional,
+            Class::Bulk => &self.bulk,
         }
     }
 

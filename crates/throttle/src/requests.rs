@@ -163,10 +163,16 @@ impl Inner {
         request: &AdmitRequest<'_>,
     ) -> Result<Decision, Unavailable> {
         let epoch = self.epoch();
-        let script = self.scripts.admit(self.caller(&epoch), request);
+        let class = request.tokens.map(|tokens| tokens.class);
+        let tenants = class.map(|class| limiter.token_queue.tenants(class)).unwrap_or_default();
+        let script = self.scripts.admit(self.caller(&epoch), request, &tenants);
         let reply: AdmitReply = self.link.run_script(connection, &script).await?;
         self.remember_epoch(&reply.3);
         limiter.set_users(reply.4);
-        Decision::read(&reply).ok_or(Unavailable)
+        let decision = Decision::read(&reply).ok_or(Unavailable)?;
+        if let (Some(class), Decision::Granted { .. }) = (class, decision) {
+            limiter.token_queue.set_costs(class, tenants.into_iter().zip(reply.5).collect());
+        }
+        Ok(decision)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fair_queue::RoundRobin;
-use model::Class;
+use model::{Class, Tenant};
 use redis::{Script, ScriptInvocation};
 
 use crate::lease::LeaseTerms;
@@ -68,9 +68,9 @@ pub(crate) enum BeatKind {
     Regular,
 }
 
-/// The verdict, the tokens granted, the wait in microseconds, the epoch, and the user count. See
-/// `admit.lua`.
-pub(crate) type AdmitReply = (u8, u32, u64, String, i32);
+/// The verdict, the tokens granted, the wait in microseconds, the epoch, the user count, and in how many
+/// workers each tenant waits. See `admit.lua`.
+pub(crate) type AdmitReply = (u8, u32, u64, String, i32, Vec<u64>);
 
 /// The number of live workers, the epoch, the cell's state, and for each slot whether its path must
 /// yield one. See `beat.lua`.
@@ -150,10 +150,12 @@ impl Scripts {
         call
     }
 
+    /// Builds `request`. `tenants` compete for its tokens in this worker.
     pub(crate) fn admit(
         &self,
         caller: Caller<'_>,
         request: &AdmitRequest<'_>,
+        tenants: &[Option<Tenant>],
     ) -> ScriptInvocation<'_> {
         let mut call = self.admit.key(caller.epoch_key);
         call.key(request.rate_key).key(request.slots_key);
@@ -183,6 +185,9 @@ impl Scripts {
             .arg(RoundRobin::PRIORITY)
             .arg(known_users.unwrap_or_default())
             .arg(slot.waiter);
+        // Mail of unknown tenants counts as one more tenant.
+        let names = tenants.iter().map(|tenant| tenant.as_ref().map_or("?", Tenant::as_str));
+        call.arg(Vec::from_iter(names).join(" "));
         call
     }
 

@@ -4,14 +4,17 @@
 //! until one can be available. Before each request, the turn goes to the first waiter in the order
 //! of fair queuing, and then of arrival. So a new waiter can get the next token.
 //!
+//! A tenant that waits in three workers has a third of its share in each, so a token costs it three turns here.
+//! `admit.lua` counts those workers, and weighs the workers in the same way.
+//!
 //! Invariant: if there are waiters, one of them has the turn or was called to take it. A waiter that stops for any
 //! reason passes the turn on. Only the waiter with the turn is woken.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fair_queue::RoundRobin;
-use model::Class;
+use fair_queue::{Flow, RoundRobin};
+use model::{Class, Tenant};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -19,6 +22,11 @@ use crate::waiter::Waiter;
 
 /// A ticket's number. Older tickets have lower numbers.
 type TicketId = u64;
+/// What a token costs each tenant: the number of workers in which it waits.
+type Costs = BTreeMap<Option<Tenant>, u64>;
+
+/// The most tenants that one request names. This bounds the work of Redis.
+const MAX_REPORTED_TENANTS: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct TokenQueue(Mutex<Order>);
@@ -30,6 +38,8 @@ struct Order {
     turn: Option<TicketId>,
     next: TicketId,
     turns: RoundRobin,
+    transactional_costs: Costs,
+    bulk_costs: Costs,
 }
 
 #[derive(Debug)]
@@ -74,8 +84,19 @@ impl TokenQueue {
         let mut order = self.order();
         if !order.waiting.is_empty() {
             let flow = waiter.select(&order.turns);
-            order.turns.record(&flow, 1);
+            let cost = order.cost(&flow);
+            order.turns.record(&flow, cost);
         }
+    }
+
+    /// The tenants that compete for the tokens of `class`.
+    pub(crate) fn tenants(&self, class: Class) -> Vec<Option<Tenant>> {
+        self.order().turns.active_tenants(class).take(MAX_REPORTED_TENANTS).cloned().collect()
+    }
+
+    /// Stores what a token of `class` costs each of the [`tenants`](Self::tenants).
+    pub(crate) fn set_costs(&self, class: Class, costs: Costs) {
+        *self.order().costs(class) = costs;
     }
 
     /// Gives the next token to the class that did not get the last one. Probes are too scarce for the usual weights:
@@ -90,6 +111,20 @@ impl TokenQueue {
 }
 
 impl Order {
+    fn costs(&mut self, class: Class) -> &mut Costs {
+        match class {
+            Class::Transactional => &mut self.transactional_costs,
+            Class::Bulk => &mut self.bulk_costs,
+        }
+    }
+
+    /// What a token costs `flow`. A tenant that was not reported pays the average.
+    fn cost(&mut self, flow: &Flow) -> u64 {
+        let costs = self.costs(flow.class);
+        let average = || costs.values().sum::<u64>().checked_div(costs.len() as u64);
+        costs.get(&flow.tenant).copied().or_else(average).unwrap_or(1)
+    }
+
     /// The class that goes next. `besides` is the class of a caller that is not in the queue.
     fn next_class(&self, besides: Option<Class>) -> Option<Class> {
         let waits = |class| {

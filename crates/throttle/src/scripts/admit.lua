@@ -19,6 +19,7 @@
 --       13 transactional tokens per bulk token, while both classes wait
 --       14 the last user count that this worker received ('' if it is still recent)
 --       15 the waiter within the worker
+--       16 the tenants that compete for the tokens in this worker, separated by spaces
 -- Reply  1 verdict: 0 granted, 1 rate limited, 2 connections in use, 3 the slot is granted and the
 --          worker takes tokens from its local share, 4 all connections of the MX host are set aside
 --        2 tokens granted
@@ -26,6 +27,7 @@
 --        4 epoch
 --        5 user count: the workers that use the path, including this one. Negative if this worker
 --          is not confirmed yet. 0 if the count is unknown or was not requested.
+--        6 with a grant while other workers wait: in how many workers each tenant of ARGV 16 waits
 local id, recovering_until, local_until, users_are_complete = epoch(KEYS[1], ARGV[1], ARGV[2])
 local slot, connections = ARGV[4], tonumber(ARGV[5])
 local interval, capacity, wanted, min_grant =
@@ -86,9 +88,9 @@ local function register_user(known_users)
   return is_confirmed and count or -count
 end
 
-local function answer(verdict, tokens, wait)
+local function answer(verdict, tokens, wait, workers_per_tenant)
   local users = ARGV[14] ~= '' and register_user(tonumber(ARGV[14])) or 0
-  return {verdict, tokens, int(math.ceil(wait)), id, users}
+  return {verdict, tokens, int(math.ceil(wait)), id, users, workers_per_tenant or {}}
 end
 
 local function refuse(reason, wait)
@@ -141,11 +143,12 @@ end
 
 -- Workers that were refused tokens join the wait queue of their class: <rate>|urgent or
 -- <rate>|bulk. An entry expires shortly after the worker's retry time, to allow for network delay.
--- The worker with the oldest last grant (<queue>|had) gets the next tokens. Otherwise the worker
--- nearest to Redis would get them all.
-local class, ratio = ARGV[12], tonumber(ARGV[13])
+-- They are served by weighted start-time fair queuing, so that tenants get equal shares, whichever
+-- workers have their mail. <queue>|finish has the virtual finish time of each worker's last grant,
+-- and the virtual time under the name ''. <queue>|<worker> has the worker's tenants.
+local class, ratio, tenants = ARGV[12], tonumber(ARGV[13]), ARGV[16]
 local queues = {transactional = KEYS[2] .. '|urgent', bulk = KEYS[2] .. '|bulk'}
-local last_grants = (queues[class] or '') .. '|had'
+local finish_key = (queues[class] or '') .. '|finish'
 local max_wait, grace, min_wait = math.max(60000000, 2 * interval), 200000, 10000
 local queue_ttl = int((max_wait + grace) / 1000 + 1000)
 
@@ -160,17 +163,39 @@ local function other_waiters(queue)
   return found
 end
 
--- Returns how many waiting workers have an older last grant than this worker, and when the last of
--- their entries expires.
+-- Returns this worker's fraction of the tokens, and in how many workers each of its tenants waits.
+-- A tenant's share is divided equally among those workers. No worker gets less than a quarter of an
+-- equal share, because a new tenant's first message waits for its worker's next grant.
+local function fair_share(waiting)
+  local all, workers_of, distinct = {tenants}, {}, 0
+  for _, other in ipairs(waiting) do
+    all[#all + 1] = redis.call('GET', queues[class] .. '|' .. other) or ''
+  end
+  for tenant in string.gmatch(table.concat(all, ' '), '%S+') do
+    distinct = distinct + (workers_of[tenant] and 0 or 1)
+    workers_of[tenant] = (workers_of[tenant] or 0) + 1
+  end
+  local share, counts = 0, {}
+  for tenant in string.gmatch(tenants, '%S+') do
+    share = share + 1 / (workers_of[tenant] * distinct)
+    counts[#counts + 1] = workers_of[tenant]
+  end
+  return math.max(share, 1 / (4 * #all)), counts
+end
+
+local function finish_of(member)
+  return tonumber(redis.call('ZSCORE', finish_key, member)) or 0
+end
+
+-- Returns how many waiting workers are ahead of this worker, and when the last of their entries
+-- expires.
 local function count_ahead(waiting)
   if #waiting == 0 then
     return 0, now
   end
-  redis.call('ZREMRANGEBYSCORE', last_grants, '(' .. int(now), '+inf')
-  local own_last_grant, count, last_expiry =
-    tonumber(redis.call('ZSCORE', last_grants, worker)) or 0, 0, now
+  local own_finish, count, last_expiry = finish_of(worker), 0, now
   for _, other in ipairs(waiting) do
-    if (tonumber(redis.call('ZSCORE', last_grants, other)) or 0) < own_last_grant then
+    if finish_of(other) < own_finish then
       count = count + 1
       last_expiry = math.max(last_expiry, tonumber(redis.call('ZSCORE', queues[class], other)))
     end
@@ -183,7 +208,7 @@ end
 -- gets one token for every `ratio` of them.
 local yielded_key = KEYS[2] .. '|yielded'
 
-local granted = 0
+local granted, workers_per_tenant = 0, nil
 local shared = interval > 0 and local_until == 0
 if shared then
   -- Usually no worker waits, and one command shows that.
@@ -225,6 +250,7 @@ if shared then
   if wait then
     redis.call('ZADD', queues[class], int(now + math.min(wait, max_wait) + grace), worker)
     redis.call('PEXPIRE', queues[class], queue_ttl)
+    redis.call('SET', queues[class] .. '|' .. worker, tenants, 'PX', queue_ttl)
     if yields then
       -- The counter must live until the worker asks again.
       redis.call('SET', yielded_key, int(yielded_tokens or 0), 'PX', int(math.ceil(wait / 1000) + 1000))
@@ -235,8 +261,12 @@ if shared then
     redis.call('ZREM', queues[class], worker)
   end
   if #waiting > 0 then
-    redis.call('ZADD', last_grants, int(now), worker)
-    redis.call('PEXPIRE', last_grants, queue_ttl)
+    local share
+    share, workers_per_tenant = fair_share(waiting)
+    local start = math.max(finish_of(worker), finish_of(''))
+    redis.call('ZREMRANGEBYSCORE', finish_key, '-inf', start - 1)
+    redis.call('ZADD', finish_key, start, '', start + granted / share, worker)
+    redis.call('PEXPIRE', finish_key, queue_ttl)
   end
   if yields then
     redis.call('DECRBY', yielded_key, int(granted * ratio))
@@ -264,4 +294,4 @@ if interval > 0 and not shared then
   redis.call('SET', KEYS[2], int(full_at), 'PX', int(math.ceil((full_at - now) / 1000) + 1000))
   return answer(3, 0, local_until - now)
 end
-return answer(0, granted, 0)
+return answer(0, granted, 0, workers_per_tenant)

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use fair_queue::Flow;
 use throttle::{Limits, Mode, Settings, Waiter};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -299,4 +300,35 @@ async fn bulk_does_not_wait_for_a_dead_worker() {
     };
     let both = async { tokio::join!(waiting, looking) };
     tokio::time::timeout(TIMEOUT, both).await.expect("bulk still waits for the dead worker");
+}
+
+#[tokio::test]
+async fn tenants_get_equal_shares_whichever_workers_have_their_mail() {
+    struct OfTenant(&'static str);
+    impl Waiter for OfTenant {
+        fn next_class(&self) -> Option<model::Class> {
+            Some(model::Class::Bulk)
+        }
+
+        fn flow(&self) -> Flow {
+            Flow { tenant: self.0.parse().ok(), ..Flow::of_class(model::Class::Bulk) }
+        }
+    }
+    let server = RedisServer::start();
+    let mut workers = Vec::new();
+    for name in ["one", "two", "three"] {
+        workers.push(Worker::join(&server, name).await);
+    }
+    let limits = limits("100/s", 100).with_burst(10);
+    let [acme, club] = ["acme", "club"].map(|name| Arc::new(OfTenant(name)) as Arc<dyn Waiter>);
+    let (of_acme, of_club) = (Arc::default(), Arc::default());
+    let _everywhere = Vec::from_iter(workers.iter().map(|it| load(it, 5, &acme, limits, &of_acme)));
+    let _in_one = load(&workers[0], 5, &club, limits, &of_club);
+    let end = Instant::now() + 3 * TIMEOUT;
+    while taken(&of_acme) < 150 {
+        assert!(Instant::now() < end, "acme has only {} tokens", taken(&of_acme));
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    // With equal shares for the workers, club would get 30.
+    assert!((100..225).contains(&taken(&of_club)), "{} to 150", taken(&of_club));
 }
