@@ -94,7 +94,7 @@ impl Sites {
 
     /// Moves the jobs that slow sites cannot keep to their waitlists. To be called once a second.
     pub(crate) fn shed(&self) {
-        for (active, cause) in self.all().iter().flat_map(|site| site.shed(self.rate_limit(site))) {
+        for (active, cause) in self.all().iter().flat_map(|site| site.shed(self.is_closed(site))) {
             self.postpone(active, cause);
         }
     }

@@ -113,8 +113,8 @@ impl Site {
     }
 
     /// Measures the site. If it is slow, removes the jobs that have no room in their buffers, each with the cause of its
-    /// waitlist. Call it once a second. `rate_limit` is in messages per second.
-    pub(crate) fn shed(&self, rate_limit: Option<f64>) -> Vec<(ActiveJob, WaitReason)> {
+    /// waitlist. Call it once a second. `is_closed`: it may send nothing, for a pause or a cap.
+    pub(crate) fn shed(&self, is_closed: bool) -> Vec<(ActiveJob, WaitReason)> {
         let mut state = self.lock();
         let now = Instant::now();
         let taken = state.taken;
@@ -124,7 +124,7 @@ impl Site {
         }
         let oldest = state.waiting.firsts().map(|(_, first)| first.since).min();
         // Otherwise each of several paused sites would hold all admissions for `PATIENCE` in its turn.
-        let patience = if rate_limit == Some(0.0) { Duration::ZERO } else { PATIENCE };
+        let patience = if is_closed { Duration::ZERO } else { PATIENCE };
         if oldest
             .and(oldest.max(state.worker_was_slow_at))
             .is_none_or(|since| now < since + patience)
@@ -142,7 +142,6 @@ impl Site {
             if has_admission && condition.is_unanswered && condition.is_large {
                 window_permit.record_failing(&job.tenant);
             }
-            window_permit.set_rate_limit(&job.tenant, cause, rate_limit);
             let must_leave = !window_permit.wait_for(&job.tenant, cause);
             causes.extend(must_leave.then_some(cause));
             must_leave

@@ -118,20 +118,9 @@ impl Sites {
 
     /// Whether all working sources of the site have used up a cap, or are paused. That can last for days.
     pub(super) fn is_closed(&self, site: &Site) -> bool {
-        self.rate_limit(site) == Some(0.0)
-    }
-
-    /// The messages per second that the site may send, if all of its working sources are at a steady limit.
-    pub(super) fn rate_limit(&self, site: &Site) -> Option<f64> {
-        let working = site.sources.iter().filter(|source| source.active_source.works());
-        let rates = working.map(|source| match self.bottleneck(source)? {
-            Bottleneck::Cap(..) | Bottleneck::Pause(_) => Some(0.0),
-            Bottleneck::Rate(rate) => Some(rate.per_second_f64()),
-            Bottleneck::LearnedRate(rate) => Some(rate),
-            Bottleneck::GrowingRate(_)
-            | Bottleneck::Connections(_)
-            | Bottleneck::LearnedConnections(_) => None,
-        });
-        rates.sum()
+        let mut working = site.sources.iter().filter(|source| source.active_source.works());
+        working.all(|source| {
+            matches!(self.bottleneck(source), Some(Bottleneck::Cap(..) | Bottleneck::Pause(_)))
+        })
     }
 }

@@ -1,8 +1,7 @@
-//! The buffers of a window: their limits, and when they are refilled. A buffer's size follows from its
-//! drain rate.
+//! The buffers of a window: their limits, and when they are refilled. Buffers are independent of
+//! destinations: a buffer's size follows from its drain rate.
 
 use std::collections::HashMap;
-use std::num::NonZeroU64;
 
 use model::{Class, Tenant};
 use queue::{Lane, WaitReason};
@@ -49,9 +48,6 @@ pub(super) struct Buffer {
     /// The bytes that have left since the last measurement, and the drain rate per second.
     pub(super) left: u64,
     rate: u64,
-    /// The bytes per second that its destination allows. Jobs beyond a few seconds' worth stay on the
-    /// waitlist, where other workers can get them.
-    pub(super) rate_limit: Option<NonZeroU64>,
     /// Above zero while the buffer's waitlist has jobs.
     backlog: u8,
 }
@@ -162,8 +158,7 @@ impl Buffers {
             // backlog faster.
             WaitReason::Dns | WaitReason::Connection => threshold(2),
             _ => {
-                let useful = buffer.rate_limit.map_or(u64::MAX, |rate| 2 * SECONDS * rate.get());
-                let still = threshold(2).min(2 * self.window / STILL_PART).min(useful);
+                let still = threshold(2).min(2 * self.window / STILL_PART);
                 still.max(threshold(3).min(2 * SECONDS * buffer.rate))
             }
         };

@@ -1,6 +1,5 @@
 //! Accounts for one job's space in the window.
 
-use std::num::NonZeroU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -124,13 +123,6 @@ impl WindowPermit {
     /// Whether jobs of this tenant and class are on a waitlist for `cause`.
     pub(crate) fn has_backlog(&self, tenant: &Tenant, cause: WaitReason) -> bool {
         self.window.state.lock().buffers.get(&self.key(tenant, cause)).has_backlog()
-    }
-
-    /// Records how many jobs like this one may leave the buffer for `cause` in a second. Zero keeps the buffer at
-    /// its usual size, so that probes have a choice of domains.
-    pub(crate) fn set_rate_limit(&self, tenant: &Tenant, cause: WaitReason, jobs: Option<f64>) {
-        let bytes = jobs.and_then(|jobs| NonZeroU64::new(jobs.ceil() as u64 * self.size));
-        self.window.state.lock().buffers.get_mut(&self.key(tenant, cause)).rate_limit = bytes;
     }
 
     /// Records that the job's MX hosts do not respond. For a few seconds, this counts as a backlog for

@@ -59,16 +59,6 @@ async fn a_backlog_stands_still_until_jobs_leave_and_then_follows_their_rate() {
 }
 
 #[tokio::test]
-async fn a_low_rate_limit_leaves_the_backlog_to_other_workers() {
-    let key = key("acme", destination(1));
-    for (rate_limit, kept) in [(Some(5.0), 30), (Some(0.01), 6), (Some(0.0), 240), (None, 240)] {
-        let window = window();
-        job(&window, None).set_rate_limit(&key.tenant, key.cause, rate_limit);
-        assert_eq!(fill(&window, &key).len(), kept, "{rate_limit:?}");
-    }
-}
-
-#[tokio::test]
 async fn a_new_job_gets_in_line_behind_a_backlog() {
     let window = window();
     let key = key("acme", destination(1));
