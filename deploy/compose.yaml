@@ -33,6 +33,13 @@ services:
     command: [nats-server, --config, /etc/nats.conf]
     configs: [{ source: nats, target: /etc/nats.conf }]
     volumes: ["nats:/data"]
+    # After its disk was full, the server writes nothing until it is restarted. This ends it when 64 MiB are free again.
+    # SIGTERM can hang after a failed write, and process 1 ignores SIGKILL.
+    healthcheck:
+      interval: 10s
+      test: |
+        printf 'GET /healthz HTTP/1.0\r\n\r\n' | nc -w 5 127.0.0.1 8222 | grep -q 'no space left' || exit 0
+        df -Pk /data | awk 'NR == 2 { exit $$4 < 65536 }' && kill -QUIT 1
     restart: unless-stopped
 
   redis:
