@@ -20,7 +20,8 @@ const PAGE_BYTES: u64 = 512 << 10;
 const MAX_PAGE_BYTES: usize = 4 << 20;
 /// A sample is used for this long, unless the stream grows or shrinks beyond [`SCALES`].
 const MAX_AGE: Duration = Duration::from_secs(60);
-const SCALES: RangeInclusive<f64> = 0.5..=2.0;
+/// Little growth is allowed: new mail may be another tenant's, and would count against the sampled tenants' storage.
+const SCALES: RangeInclusive<f64> = 0.5..=1.05;
 
 /// A weighted sample of a stream's messages.
 #[derive(Debug)]
@@ -29,6 +30,7 @@ pub(super) struct Sample<G> {
     /// The factor by which the stream has grown since it was sampled.
     pub(super) scale: f64,
     messages: u64,
+    bytes: u64,
     taken_at: Instant,
 }
 
@@ -72,14 +74,16 @@ impl<G> Sample<G> {
             summaries: weigh(strata),
             scale: 1.0,
             messages: state.messages,
+            bytes: state.bytes,
             taken_at: Instant::now(),
         })
     }
 
     /// Scales the sample to the stream's current size. Returns `false` if a new sample is needed.
-    pub(super) fn rescale(&mut self, state: &State) -> bool {
-        self.scale = state.messages as f64 / self.messages as f64;
-        SCALES.contains(&self.scale) && self.taken_at.elapsed() < MAX_AGE
+    pub(super) fn rescale(&mut self, messages: u64, bytes: u64) -> bool {
+        self.scale = messages as f64 / self.messages as f64;
+        let scales = [self.scale, bytes as f64 / self.bytes as f64];
+        scales.iter().all(|scale| SCALES.contains(scale)) && self.taken_at.elapsed() < MAX_AGE
     }
 }
 
@@ -102,4 +106,23 @@ fn weigh<G>(strata: Vec<Stratum<G>>) -> Vec<Summary<G>> {
         summaries.extend(counted.map(|summary| Summary { weight, ..summary }));
     }
     summaries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_does_not_stand_for_a_later_burst() {
+        let mut sample = Sample::<()> {
+            summaries: Vec::new(),
+            scale: 1.0,
+            messages: 100_000,
+            bytes: 100 << 20,
+            taken_at: Instant::now(),
+        };
+        assert!(sample.rescale(70_000, 70 << 20), "the queue drains");
+        assert!(!sample.rescale(150_000, 104 << 20), "many small messages");
+        assert!(!sample.rescale(101_000, 350 << 20), "a few large messages");
+    }
 }

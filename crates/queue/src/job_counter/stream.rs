@@ -91,7 +91,7 @@ impl<G> JobStream<G> {
             self.sample = None;
             return Ok(());
         }
-        if !self.sample.as_mut().is_some_and(|old| old.rescale(&state)) {
+        if !self.sample.as_mut().is_some_and(|old| old.rescale(state.messages, state.bytes)) {
             self.sample = Some(Sample::take(reader, &self.name, &state, floor).await?);
         }
         Ok(())
