@@ -1,10 +1,12 @@
 //! Workers learn a provider's hidden limits from its refusals, and slow only the mail that a refusal is about.
 
 use api::v1::submit_request::Content;
-use api::v1::{ListLimitsResponse, SubmitRequest};
-use mailsim::config::{RawHiddenLimit, RawProvider};
+use api::v1::{ListLimitsRequest, ListLimitsResponse, SubmitRequest};
+use mailsim::config::{RawHiddenLimit, RawProvider, Tls};
 use mailsim::ledger::Outcome;
-use tests::{ADMIN_KEY, Cluster, PATIENCE, Setup, eventually, letter, provider, submit_all};
+use tests::{
+    ADMIN_KEY, Cluster, PATIENCE, Setup, eventually, letter, odd_provider, provider, submit_all,
+};
 
 use crate::PROGRAM;
 
@@ -41,7 +43,7 @@ async fn listed_cut(cluster: &Cluster) -> anyhow::Result<api::v1::LearnedLimits>
     eventually("a cut is listed", PATIENCE, async || {
         let mut limits = cluster.admin()?.limits();
         let listed: ListLimitsResponse =
-            limits.list_limits(api::v1::ListLimitsRequest::default()).await?.into_inner();
+            limits.list_limits(ListLimitsRequest::default()).await?.into_inner();
         Ok(listed.learned.into_iter().find(|row| row.cut_at.is_some()))
     })
     .await
@@ -120,5 +122,31 @@ async fn a_limited_sending_domain_slows_no_other_tenant() -> anyhow::Result<()> 
         Ok(top.contains("for a tenant: mail from acme.example").then_some(()))
     })
     .await?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_hosted_domain_does_not_shorten_the_connections_to_its_provider() -> anyhow::Result<()> {
+    let setup = Setup::new(PROGRAM).administered().saying_anything().configured(|config| {
+        let manners = "rcpt each 3: say 452 4.5.3 Too many recipients";
+        let mut host = odd_provider("hiding", Tls::Off, manners);
+        host.domains.push("customer.example".to_owned());
+        config.mailsim.providers = vec![host];
+    });
+    let cluster = setup.start_with(1).await?;
+    let api = cluster.api(0)?;
+    submit_all(&api, letters("first", 1), drop).await?;
+    delivered(&cluster, "first", 1).await?;
+
+    let hosted = (0..120).map(|number| letter(&format!("hosted{number}@customer.example")));
+    submit_all(&api, hosted, drop).await?;
+    delivered(&cluster, "hosted", 70).await?;
+    let listed = cluster.admin()?.limits().list_limits(ListLimitsRequest::default()).await?;
+    let learned = listed.into_inner().learned;
+    assert!(learned.iter().all(|row| row.messages_per_connection == 0), "{learned:?}");
+
+    // The control: the provider's own domains teach the limit.
+    submit_all(&api, letters("own", 60), drop).await?;
+    assert!(listed_cut(&cluster).await?.messages_per_connection > 0);
     cluster.finish().await
 }

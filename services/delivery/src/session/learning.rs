@@ -86,8 +86,14 @@ pub(super) async fn record_outcome(
         return reaction;
     }
     match meaning {
-        RefusalEffect::Limit(LimitKind::MessagesPerConnection) => {
-            if connection.delivered > 0 && !is_permanent_for_recipient {
+        RefusalEffect::Limit(limited @ LimitKind::MessagesPerConnection) => {
+            if connection.delivered == 0 || is_permanent_for_recipient {
+                return None;
+            }
+            connection.is_retired = true;
+            if !transaction.may_be_customers_limit(limited, stage, reply)
+                && !transaction.may_be_tenants_limit(stage)
+            {
                 permit.slot.record(Answer::TooManyMessages(reply, carried), began).await;
             }
             return None;
