@@ -29,7 +29,7 @@ use crate::world::World;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The worlds of `make test`, unless `SIMULATION_SEEDS` names others. They take little CPU, and have different shapes.
-const SEEDS: [u64; 15] = [60, 91, 79, 4, 9, 13, 38, 58, 71, 110, 154, 170, 171, 1417, 56661];
+const SEEDS: [u64; 16] = [60, 91, 79, 4, 9, 13, 38, 58, 71, 110, 154, 170, 171, 1417, 1558, 56661];
 
 /// Each world runs in a process of its own, which is this test again, on the simulated kernel.
 #[test]

@@ -146,12 +146,13 @@ fn work_conservation(world: &World, outcome: &Outcome) -> Vec<String> {
 /// connections.
 fn throughput(world: &World, outcome: &Outcome) -> Vec<String> {
     let mut violations = Vec::new();
-    if let ([campaign], [_worker]) = (&world.campaigns[..], &world.workers[..])
+    if let [campaign] = &world.campaigns[..]
         && let Behaviour::Limited(rate) = world.groups[campaign.group].behaviour
         && let [(_, first), .., (_, last)] = outcome.accepted[0][..]
     {
         let connections = outcome.most_connections[campaign.group];
-        if world.groups[campaign.group].domains == 1 && connections > MOST_THROTTLED_CONNECTIONS {
+        let allowed = MOST_THROTTLED_CONNECTIONS * world.workers.len();
+        if world.groups[campaign.group].domains == 1 && connections > allowed {
             violations.push(format!("{connections} connections for {rate} messages a second"));
         }
         let ideal = Duration::from_secs(1) * campaign.messages / rate;
