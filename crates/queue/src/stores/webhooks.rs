@@ -23,7 +23,6 @@ use model::{Tenant, Timestamp, WebhookId};
 use serde::de::IgnoredAny;
 
 use super::failures::NOT_STORED;
-use crate::nats::browse::{PageSize, browse};
 use crate::nats::commit::{self, Entry, MIN_BATCH};
 use crate::nats::recreated::creation_time;
 use crate::nats::time::timestamp;
@@ -40,7 +39,6 @@ const MIN_STREAM_BYTES: u64 = 1 << 20;
 pub(super) const MAX_AGE: Duration = Duration::from_secs(3 * 86_400);
 /// More than nats-server adds to a stored request: its subject and its header.
 const HEADER_BYTES: usize = 256;
-const PAGE: PageSize = PageSize { messages: 32, bytes: 1 << 20 };
 /// Announces new requests to the process that owns their webhook. These messages are not stored.
 const NOTICES: &str = "webhooks.added";
 const CHECKPOINT: &str = "hook.checkpoint";
@@ -190,20 +188,6 @@ impl Outboxes {
         }))
     }
 
-    /// The next requests whose numbers are above `after`, and whether more follow.
-    pub async fn after(
-        &self,
-        outbox: &Outbox,
-        after: u64,
-    ) -> Result<(Vec<WaitingRequest>, bool), QueueError> {
-        let subjects = outbox.subject("request.*");
-        let (page, next) = browse(&self.jetstream, WEBHOOKS, &subjects, after + 1, PAGE).await?;
-        let requests = page
-            .into_iter()
-            .map(|message| WaitingRequest { number: message.sequence, payload: message.payload });
-        Ok((requests.collect(), next.is_some()))
-    }
-
     /// The request with this number. `None`: it has expired, or was removed.
     pub async fn get(
         &self,
@@ -222,14 +206,17 @@ impl Outboxes {
         }
     }
 
-    /// The oldest request, and when it was stored.
-    pub async fn oldest(
+    /// The oldest request whose number is above `after`, and when it was stored.
+    ///
+    /// The leader serves the read. A damaged replica would skip requests, and callers do not go back.
+    pub async fn first_after(
         &self,
         outbox: &Outbox,
+        after: u64,
     ) -> Result<Option<(WaitingRequest, Timestamp)>, QueueError> {
         let stream = self.open().await?;
         let subjects = outbox.subject("request.*");
-        match stream.get_first_raw_message_by_subject(subjects, 1).await {
+        match stream.get_first_raw_message_by_subject(subjects, after + 1).await {
             Ok(found) => {
                 let number = found.sequence;
                 let payload = found.payload;

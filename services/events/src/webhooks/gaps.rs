@@ -113,7 +113,7 @@ async fn backlog(
     outbox: Outbox,
     size: OutboxSize,
 ) -> Result<Option<(String, WebhookBacklog)>, QueueError> {
-    let Some((oldest, stored_at)) = shared.outboxes.oldest(&outbox).await? else {
+    let Some((oldest, stored_at)) = shared.outboxes.first_after(&outbox, 0).await? else {
         return Ok(None);
     };
     let stored_at = Some(timestamp_to_wire(stored_at));

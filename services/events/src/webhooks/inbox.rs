@@ -36,20 +36,14 @@ async fn empty(
     last_read: &mut u64,
     stop: &Shutdown,
 ) -> Result<(), QueueError> {
-    let mut has_more = true;
-    while has_more {
-        let page;
-        (page, has_more) = shared.outboxes.after(inbox, *last_read).await?;
-        for waiting in page {
-            if stop.is_requested() {
-                return Ok(());
-            }
-            if let Some(events) = request::decode(waiting.payload) {
-                distribute(shared, &inbox.tenant, &events).await?;
-                shared.remove(waiting.number).await;
-            }
-            *last_read = waiting.number;
+    while !stop.is_requested()
+        && let Some((waiting, _)) = shared.outboxes.first_after(inbox, *last_read).await?
+    {
+        if let Some(events) = request::decode(waiting.payload) {
+            distribute(shared, &inbox.tenant, &events).await?;
+            shared.remove(waiting.number).await;
         }
+        *last_read = waiting.number;
     }
     Ok(())
 }

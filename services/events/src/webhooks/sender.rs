@@ -41,7 +41,7 @@ pub(super) struct Sender {
     /// The number of the last request that was read, and whether the outbox may have later ones.
     last_read: u64,
     has_more: bool,
-    unsent: VecDeque<WaitingRequest>,
+    unsent: Option<WaitingRequest>,
     /// The batches and bundles whose next part is due.
     continued: VecDeque<InFlightRequest>,
     in_flight: FuturesUnordered<JoinHandle<Option<RequestOutcome>>>,
@@ -60,7 +60,7 @@ impl Sender {
             backoff: Backoff::default(),
             last_read: 0,
             has_more: true,
-            unsent: VecDeque::new(),
+            unsent: None,
             continued: VecDeque::new(),
             in_flight: FuturesUnordered::new(),
             retries: BTreeSet::new(),
@@ -153,13 +153,13 @@ impl Sender {
     async fn next_request(
         &mut self,
     ) -> Result<Option<(PendingRequest, WaitingRequest)>, QueueError> {
-        if self.unsent.is_empty() && self.has_more {
-            let (page, has_more) = self.shared.outboxes.after(&self.outbox, self.last_read).await?;
-            self.last_read = page.last().map_or(self.last_read, |last| last.number);
-            self.unsent = page.into();
-            self.has_more = has_more;
+        if self.unsent.is_none() && self.has_more {
+            let next = self.shared.outboxes.first_after(&self.outbox, self.last_read).await?;
+            self.unsent = next.map(|(request, _)| request);
+            self.last_read = self.unsent.as_ref().map_or(self.last_read, |next| next.number);
+            self.has_more = self.unsent.is_some();
         }
-        while (!self.backoff.is_open() || self.unsent.is_empty())
+        while (!self.backoff.is_open() || self.unsent.is_none())
             && let Some(&(due, turn)) = self.retries.first()
             && due <= Instant::now()
         {
@@ -169,7 +169,7 @@ impl Sender {
                 return Ok(Some((turn, request)));
             }
         }
-        let request = self.unsent.pop_front();
+        let request = self.unsent.take();
         Ok(request.map(|request| (PendingRequest::first(request.number), request)))
     }
 
@@ -186,7 +186,7 @@ impl Sender {
     }
 
     fn has_new_requests(&self) -> bool {
-        self.has_more || !self.unsent.is_empty() || !self.continued.is_empty()
+        self.has_more || !self.continued.is_empty()
     }
 
     /// When there is something to do, even if no request ends or arrives.
