@@ -176,16 +176,15 @@ pub enum SetupError {
         /// What went wrong.
         problem: String,
     },
-    /// A server reports a write error and responds to nothing else. Its disk is full or broken, and
-    /// the failed write blocks the other requests.
+    /// A server's JetStream is off, or a failed write blocks its other requests. Usually its disk is full or broken.
     #[error(
-        "nats-server at {monitor} cannot write, and its sync setting is unknown: {problem}; free space on its disk \
-         and restart it"
+        "nats-server at {monitor} cannot write, and its sync setting is unknown: {problem}; if its disk is full, \
+         free space and restart it"
     )]
     CannotWrite {
         /// Which endpoint.
         monitor: String,
-        /// The error from `/healthz`.
+        /// The cause, as far as the server reports it.
         problem: String,
     },
     /// A server acknowledges messages before it has synced them to disk.

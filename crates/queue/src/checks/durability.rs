@@ -34,6 +34,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 #[derive(Debug, Deserialize)]
 struct Jsz {
     server_id: String,
+    /// JetStream is off, as while the server starts or after its disk was full. `config` is then empty.
+    #[serde(default)]
+    disabled: bool,
     /// Bytes of file storage in use.
     storage: u64,
     config: JszConfig,
@@ -239,7 +242,14 @@ async fn ask(monitor: &str, address: SocketAddr) -> Result<Answer, SetupError> {
     let health: Healthz = parse(monitor, &health?)?;
     match status {
         Ok((jsz, varz)) => {
-            Ok(Answer { jsz: parse(monitor, &jsz)?, varz: parse(monitor, &varz)?, health })
+            let jsz: Jsz = parse(monitor, &jsz)?;
+            if jsz.disabled {
+                let problem =
+                    "JetStream is not configured, still starting, or stopped by a full disk"
+                        .to_owned();
+                return Err(SetupError::CannotWrite { monitor: monitor.to_owned(), problem });
+            }
+            Ok(Answer { jsz, varz: parse(monitor, &varz)?, health })
         }
         Err(silent) => Err(health.write_error().map_or(silent, |problem| {
             let monitor = monitor.to_owned();
@@ -299,26 +309,26 @@ mod tests {
 
     const FULL: &str = r#"{"status":"unavailable","error":"JetStream stream '$G > EVENTS' write error: no space left on device"}"#;
 
-    /// Queries an endpoint that answers `/healthz` with `health`, and ignores other requests.
-    async fn ask_with_only_healthz(health: &str) -> SetupError {
+    /// Queries an endpoint that answers the paths that start with `prefix` with `json`, and ignores others.
+    async fn ask_endpoint(prefix: &str, json: &str) -> SetupError {
         let endpoint = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = endpoint.local_addr().unwrap();
         let monitor = format!("http://{address}");
         tokio::select! {
-            () = answer_health(endpoint, health) => unreachable!(),
+            () = serve(endpoint, prefix, json) => unreachable!(),
             refused = ask(&monitor, address) => refused.map(drop).unwrap_err(),
         }
     }
 
-    async fn answer_health(endpoint: TcpListener, health: &str) {
+    async fn serve(endpoint: TcpListener, prefix: &str, json: &str) {
         let mut silent = Vec::new();
         loop {
             let (mut stream, _) = endpoint.accept().await.unwrap();
             let mut request = [0; 1024];
             let length = stream.read(&mut request).await.unwrap();
-            if request[..length].starts_with(b"GET /healthz") {
+            if request[..length].starts_with(format!("GET {prefix}").as_bytes()) {
                 let head = "HTTP/1.1 503 Service Unavailable\r\ncontent-length:";
-                let answer = format!("{head} {}\r\n\r\n{health}", health.len());
+                let answer = format!("{head} {}\r\n\r\n{json}", json.len());
                 stream.write_all(answer.as_bytes()).await.unwrap();
             }
             silent.push(stream);
@@ -327,11 +337,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_error_in_healthz_is_reported() {
-        let refused = ask_with_only_healthz(FULL).await;
+        let refused = ask_endpoint("/healthz", FULL).await;
         let SetupError::CannotWrite { problem, .. } = refused else {
             panic!("{refused}");
         };
         assert!(problem.contains("no space left"), "{problem}");
+    }
+
+    #[tokio::test]
+    async fn a_server_without_jetstream_cannot_write_but_is_not_unsafe() {
+        let json = r#"{"server_id":"N1","server_name":"n1","version":"2.15.1",
+            "storage":0,"disabled":true,"config":{"max_memory":0,"max_storage":0}}"#;
+        let refused = ask_endpoint("/", json).await;
+        assert!(matches!(&refused, SetupError::CannotWrite { .. }), "{refused}");
     }
 
     #[test]
@@ -360,7 +378,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_timeout_without_a_write_error_is_a_monitor_error() {
-        let refused = ask_with_only_healthz(r#"{"status":"ok"}"#).await;
+        let refused = ask_endpoint("/healthz", r#"{"status":"ok"}"#).await;
         assert!(matches!(&refused, SetupError::Monitor { .. }), "{refused}");
     }
 }
