@@ -145,8 +145,9 @@ async fn a_hosted_domain_does_not_shorten_the_connections_to_its_provider() -> a
     let learned = listed.into_inner().learned;
     assert!(learned.iter().all(|row| row.messages_per_connection == 0), "{learned:?}");
 
-    // The control: the provider's own domains teach the limit.
-    submit_all(&api, letters("own", 60), drop).await?;
+    // The control: the provider's own domain teaches the limit.
+    let own = (0..60).map(|number| letter(&format!("own{number}@hiding.example")));
+    submit_all(&api, own, drop).await?;
     assert!(listed_cut(&cluster).await?.messages_per_connection > 0);
     cluster.finish().await
 }
