@@ -12,9 +12,10 @@ use std::time::Duration;
 use async_nats::jetstream::{
     self,
     kv::{self, Operation, Store},
+    stream::Info,
 };
 use futures_util::StreamExt as _;
-use model::{Job, JobId, MessageId, Tenant};
+use model::{JobId, MessageId, Tenant};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -105,13 +106,13 @@ impl Cancellations {
         let _ = self.loaded.subscribe().wait_for(|loaded| *loaded).await;
     }
 
-    /// Whether `job` or its message was cancelled.
-    pub fn contains(&self, job: &Job) -> bool {
+    /// Whether `job` or its `message` was cancelled.
+    pub fn contains(&self, tenant: &Tenant, message: MessageId, job: JobId) -> bool {
         let cache = self.cache.read();
         let keys = &cache.keys;
         !keys.is_empty()
-            && (keys.contains_key(&job_key(&job.tenant, job.id))
-                || keys.contains_key(&message_key(&job.tenant, job.message_id)))
+            && (keys.contains_key(&job_key(tenant, job))
+                || keys.contains_key(&message_key(tenant, message)))
     }
 
     async fn run(self, jetstream: jetstream::Context) {
@@ -125,12 +126,17 @@ impl Cancellations {
 
     /// Loads the bucket, then watches it until the watch ends or the bucket is recreated.
     async fn watch(&self, jetstream: &jetstream::Context) -> Result<(), QueueError> {
-        let (entries, mut keys, created_at) = with_timeout(READ_TIMEOUT, open(jetstream)).await??;
+        let (entries, mut keys, bucket) = with_timeout(READ_TIMEOUT, open(jetstream)).await??;
         while let Some(key) = with_timeout(READ_TIMEOUT, keys.next()).await? {
             self.insert(key.map_err(QueueError::from_request)?);
         }
+        // The keys may have come from a damaged replica. The count is the leader's.
+        if (self.cache.read().keys.len() as u64) < bucket.state.messages {
+            self.load_from_leader(jetstream, &bucket.config.name).await?;
+        }
         self.loaded.send_replace(true);
-        let is_gone = recreated(jetstream.clone(), format!("KV_{CANCELLED}"), created_at);
+        let created_at = creation_time(&bucket);
+        let is_gone = recreated(jetstream.clone(), bucket.config.name, created_at);
         let mut entries = entries.take_until(Box::pin(is_gone));
         while let Some(entry) = entries.next().await {
             let entry = entry.map_err(QueueError::from_request)?;
@@ -138,6 +144,24 @@ impl Cancellations {
                 Operation::Put => self.insert(entry.key),
                 Operation::Delete | Operation::Purge => self.remove(&entry.key),
             }
+        }
+        Ok(())
+    }
+
+    /// Adds the keys that the leader of `stream` lists. Alone, its pages could skip keys while others expire.
+    async fn load_from_leader(
+        &self,
+        jetstream: &jetstream::Context,
+        stream: &str,
+    ) -> Result<(), QueueError> {
+        let stream =
+            jetstream.get_stream_no_info(stream).await.map_err(QueueError::from_request)?;
+        let mut subjects =
+            stream.info_with_subjects(">").await.map_err(QueueError::from_request)?;
+        let prefix = format!("$KV.{CANCELLED}.");
+        while let Some(listed) = subjects.next().await {
+            let (subject, _) = listed.map_err(QueueError::from_request)?;
+            self.insert(subject.trim_start_matches(&prefix).to_owned());
         }
         Ok(())
     }
@@ -156,15 +180,15 @@ impl Cancellations {
     }
 }
 
-/// Returns a watch of the bucket, its current keys and its creation time. The watch starts before
+/// Returns a watch of the bucket, its current keys and its stream info. The watch starts before
 /// the keys are listed, so that no entry is missed.
-async fn open(jetstream: &jetstream::Context) -> Result<(kv::Watch, kv::Keys, i64), QueueError> {
+async fn open(jetstream: &jetstream::Context) -> Result<(kv::Watch, kv::Keys, Info), QueueError> {
     let store = jetstream.get_key_value(CANCELLED).await;
     let store = store.map_err(QueueError::from_request)?;
     let entries = store.watch_all().await.map_err(QueueError::from_request)?;
     let keys = store.keys().await.map_err(QueueError::from_request)?;
     let status = store.status().await.map_err(QueueError::from_request)?;
-    Ok((entries, keys, creation_time(&status.info)))
+    Ok((entries, keys, status.info))
 }
 
 /// The keys of the cancellations, each with the time at which it was last received.

@@ -23,7 +23,7 @@ pub(crate) struct Screen {
 impl Screen {
     /// Whether `job` was cancelled, or its recipient erased.
     pub(crate) fn is_cancelled(&self, job: &Job) -> bool {
-        self.cancellations.contains(job)
+        self.cancellations.contains(&job.tenant, job.message_id, job.id)
             || self.erasures.covers(job)
             || self.rules.current().cancels(job)
     }

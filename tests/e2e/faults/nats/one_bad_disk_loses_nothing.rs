@@ -6,11 +6,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::v1::SubmitRequest;
 use async_nats::jetstream;
-use model::{Clock as _, SystemClock};
+use model::{Clock as _, JobId, MessageId, SystemClock};
 use serde_json::{Value, json};
 use tests::{Books, Cluster, PATIENCE, Setup, eventually, keyed, submit_stubbornly};
 
 use crate::PROGRAM;
+use crate::support::broker;
 use crate::support::drained::drained;
 use crate::support::servers::{self, Damage};
 use crate::support::under_fire::{balanced, read_stubbornly};
@@ -74,6 +75,34 @@ async fn a_server_that_cannot_write_stops_no_mail() -> anyhow::Result<()> {
     }
     assert_eq!(servers::found_damaged(&cluster).await?, [leader]);
     balanced(&books, &cluster, SINGLE_MESSAGES)?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_damaged_replica_hides_no_cancellation() -> anyhow::Result<()> {
+    let setup = Setup::new(PROGRAM).administered().on_three_nodes().saying_anything();
+    let mut cluster = setup.configured(|config| config.nats.lanes = 1).start_with(0).await?;
+    let settings = queue::Settings { replicas: 3, ..broker::settings(cluster.nats_url()?) };
+    let queue = queue::Queue::connect(settings).await?;
+    let tenant = "acme".parse()?;
+    let messages = Vec::from_iter((1..=20).map(|byte| MessageId::from_bytes([byte; 16])));
+    let job = JobId::from_bytes([0; 16]);
+    let canceller = queue.canceller().await?;
+    for message in &messages {
+        canceller.cancel_message(&tenant, *message).await?;
+    }
+    servers::damage(&mut cluster, VICTIM, Damage::FlippedBit).await?;
+    servers::found_damaged(&cluster).await?;
+
+    // Each load, as at a worker's start, reads from a random replica.
+    for _ in 0..15 {
+        let (cancellations, following) = queue.cancellations();
+        tokio::select! {
+            () = following => unreachable!("it runs forever"),
+            () = cancellations.loaded() => {}
+        }
+        assert!(messages.iter().all(|message| cancellations.contains(&tenant, *message, job)));
+    }
     cluster.finish().await
 }
 
