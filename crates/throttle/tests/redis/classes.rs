@@ -321,7 +321,8 @@ async fn tenants_get_equal_shares_whichever_workers_have_their_mail() {
     }
     let limits = limits("100/s", 100).with_burst(10);
     let [acme, club] = ["acme", "club"].map(|name| Arc::new(OfTenant(name)) as Arc<dyn Waiter>);
-    let (of_acme, of_club) = (Arc::default(), Arc::default());
+    let of_acme = Arc::default();
+    let of_club = Arc::default();
     let _everywhere = Vec::from_iter(workers.iter().map(|it| load(it, 5, &acme, limits, &of_acme)));
     let _in_one = load(&workers[0], 5, &club, limits, &of_club);
     let end = Instant::now() + 3 * TIMEOUT;
