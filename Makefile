@@ -31,7 +31,7 @@ observe: tools build ## Like `up`, and also run Prometheus with the metrics and 
 	@deploy/observe.sh
 
 # Selecting an example makes cargo resolve features as it does for the tests, so both use the same compiled libraries.
-# With `--package postrider`, cargo would compile all of our crates a second time.
+# With `--package`, cargo would compile all of our crates a second time. So the longer tests use `--workspace`, too.
 SHARED_BUILD = --locked --workspace --example submit
 
 build: ## Build the binary for trials and development: target/debug/postrider
@@ -175,23 +175,23 @@ TESTS ?= $(patsubst %.rs,%::,$(notdir $(PROOF_FILES)))
 
 # TESTS="a_killed_ a_full_" selects tests.
 proof/cluster: tools $(PROOF_FILES) ## Run the cluster tests at full size (needs root and an idle machine)
-	GOGC=400 POSTRIDER_PROOF=1 cargo test --locked --release --package tests --test e2e -- --include-ignored --nocapture --test-threads 1 $(TESTS)
+	GOGC=400 POSTRIDER_PROOF=1 cargo test --locked --release --workspace --test e2e -- --include-ignored --nocapture --test-threads 1 $(TESTS)
 
 # SEEDS=17..18 selects worlds.
 proof/scheduler: tools ## Check the scheduler's promises in 2,000 simulated worlds
-	SIMULATION_SEEDS=$(or $(SEEDS),0..2000) cargo test --locked --release --package delivery --test simulation -- --nocapture in_any_world
+	SIMULATION_SEEDS=$(or $(SEEDS),0..2000) cargo test --locked --release --workspace --test simulation -- --nocapture in_any_world
 
 # SABOTAGE="NoQuotas" selects guarantees.
 proof/sabotage: tools ## Break each guarantee in turn, and check that a test fails
 	@tests/scripts/sabotage.sh $(SABOTAGE)
 
 proof/powercut: tools ## Cut the power of nats-servers while mail is accepted (needs root)
-	cargo test --locked --release --package tests --test powercut -- --ignored --nocapture --test-threads 1
+	cargo test --locked --release --workspace --test powercut -- --ignored --nocapture --test-threads 1
 
 soak: $(call chosen,soak,campaign different faults) ## Send a large sender's day, with the defaults; by default all three parts (needs an idle machine)
 
 # POSTRIDER_SOAK_MESSAGES changes the size. The nats-servers get GOMEMLIMIT as in the chart: 90 % of their memory limit.
-SOAK = POSTRIDER_PROOF=1 cargo test --locked --release --package tests --test e2e -- --nocapture
+SOAK = POSTRIDER_PROOF=1 cargo test --locked --release --workspace --test e2e -- --nocapture
 
 soak/campaign: tools ## Send one newsletter to a million recipients, all due in the same second
 	GOMEMLIMIT=858MiB $(SOAK) a_campaign_leaves_a_small_queue
@@ -206,12 +206,12 @@ interop: $(call chosen,interop,none) ## Test against other programs
 
 interop/peers: tools ## Deliver to Postfix, Exim, OpenSMTPD and aiosmtpd, and through proxies (needs root)
 	@tests/scripts/peers.sh
-	cargo test --locked --package tests --features peers --test peers -- --nocapture --test-threads 1
+	cargo test --locked --workspace --features tests/peers --test peers -- --nocapture --test-threads 1
 
 interop/clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs root, Node)
 	@deploy/tools.sh clients
-	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
-	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
+	cargo test --locked --workspace --features tests/clients --test clients -- --nocapture --test-threads 1
+	cargo test --locked --workspace --features tests/clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
 
 # Runs a test of tests/server in its own network, mount and process namespaces.
 SERVER_TEST = PYTHONDONTWRITEBYTECODE=1 unshare --net --mount --pid --fork --kill-child --mount-proc python3
@@ -267,12 +267,12 @@ interop/openapi: tools build ## Validate the OpenAPI document, and fuzz the HTTP
 
 interop/prometheus: tools ## Compare the dashboards with the ledger, and test the alerts, in a real Prometheus
 	@deploy/tools.sh observe
-	cargo test --locked --package tests --features observe --test observe -- --nocapture
+	cargo test --locked --workspace --features tests/observe --test observe -- --nocapture
 
 interop/collector: tools ## Send metrics and traces through a real OpenTelemetry Collector, by gRPC and HTTP (needs Go)
 	@deploy/tools.sh observe
 	@deploy/tools.sh collector
-	cargo test --locked --package tests --features observe --test observe -- --ignored --nocapture a_real_collector
+	cargo test --locked --workspace --features tests/observe --test observe -- --ignored --nocapture a_real_collector
 
 interop/corpus: ## Measure the parsers on the real bounces and DMARC reports in POSTRIDER_CORPUS
 	cargo test --locked --package reputation --test dmarc_parsing -- --ignored --nocapture

@@ -21,7 +21,7 @@ caught_by=(
 
 run() { # <sabotage or nothing> <test>
   # The tests wait at most 60 seconds for a lost message.
-  POSTRIDER_TEST_PATIENCE=60 POSTRIDER_SABOTAGE="$1" RUST_BACKTRACE=0 cargo test --locked --quiet --package tests --features sabotage --test e2e -- "$2"
+  POSTRIDER_TEST_PATIENCE=60 POSTRIDER_SABOTAGE="$1" RUST_BACKTRACE=0 cargo test --locked --quiet --workspace --features tests/sabotage --test e2e -- "$2"
 }
 
 mkdir -p "$CARGO_TARGET_DIR"
