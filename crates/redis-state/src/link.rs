@@ -1,7 +1,7 @@
 //! The connection to Redis. It is opened on demand and dropped after an error, and no call waits for it.
 //!
 //! All handles share one connection. After an error, every call fails at once for a short time. So
-//! in an outage only one call waits for the timeout. The connection manager of redis-rs is not
+//! in an outage few calls wait for the timeout. The connection manager of redis-rs is not
 //! used, because it keeps a connection with errors other than I/O (a changed password, a promoted
 //! replica) forever.
 
@@ -41,6 +41,8 @@ struct Connection {
 struct State {
     connection: Option<Connection>,
     generation: u64,
+    /// Whether a call has succeeded since the last attempt to connect ended.
+    has_replied: bool,
     retry_at: Option<Instant>,
     /// When the log last said that Redis is full.
     warned_full_at: Option<Instant>,
@@ -121,7 +123,10 @@ impl Link {
     ) -> Result<T, RedisStateError> {
         let answer = timeout(self.deadline, commands.query_async(&mut connection.redis)).await;
         let failure = match answer {
-            Ok(Ok(value)) => return Ok(value),
+            Ok(Ok(value)) => {
+                self.state().has_replied = true;
+                return Ok(value);
+            }
             Ok(Err(error)) if is_full(&error) => return Err(self.warn_full(error)),
             Ok(Err(error)) if error.is_timeout() => RedisStateError::Timeout,
             Ok(Err(error)) => RedisStateError::Failed(error),
@@ -170,7 +175,9 @@ impl Link {
     }
 
     async fn dial(&self) -> Result<Connection, RedisStateError> {
-        let failure = match timeout(self.connect_timeout, self.connect()).await {
+        let dialled = timeout(self.connect_timeout, self.connect()).await;
+        self.state().has_replied = false;
+        let failure = match dialled {
             Ok(Ok(redis)) => return Ok(self.keep(redis)),
             Ok(Err(error)) => RedisStateError::Failed(error),
             Err(_elapsed) => RedisStateError::Timeout,
@@ -207,7 +214,11 @@ impl Link {
             let cause = std::error::Error::source(failure).map(ToString::to_string);
             tracing::warn!(error = %failure, cause, "redis does not respond, continuing without histories");
         }
-        state.retry_at = Some(Instant::now() + self.pause);
+        // A first timeout may be only a stall of Redis or of this process. Mail that is sent during a
+        // pause has no completion records, so reconnect at once.
+        let may_be_stall = state.has_replied && matches!(failure, RedisStateError::Timeout);
+        let pause = if may_be_stall { Duration::ZERO } else { self.pause };
+        state.retry_at = Some(Instant::now() + pause);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

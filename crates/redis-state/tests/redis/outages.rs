@@ -55,15 +55,43 @@ async fn a_killed_redis_is_found_again_when_it_returns() {
 }
 
 #[tokio::test]
-async fn a_frozen_redis_delays_one_call() {
+async fn a_frozen_redis_delays_one_call_and_one_reconnect() {
     let server = RedisServer::start();
     let history = history(&server);
     wait_for_redis(&history).await;
     server.freeze();
     assert!(matches!(history.done(JobId::fresh()).await, Err(RedisStateError::Timeout)));
+    assert!(history.done(JobId::fresh()).await.is_err());
     assert!(fails_without_waiting(&history));
     server.thaw();
     wait_for_redis(&history).await;
+}
+
+#[tokio::test]
+async fn completion_records_are_written_right_after_a_stall() {
+    let server = RedisServer::start();
+    let other_worker = history(&server);
+    let history = history(&server);
+    wait_for_redis(&history).await;
+    server.freeze();
+    let (first, second) = tokio::join!(history.done(JobId::fresh()), history.done(JobId::fresh()));
+    assert!(first.is_err() && second.is_err());
+    server.thaw();
+    let job = JobId::fresh();
+    history.mark_done(job, b"delivered", TIMEOUT).await.unwrap();
+    assert_eq!(other_worker.done(job).await.unwrap().unwrap(), "delivered");
+}
+
+#[tokio::test]
+async fn calls_fail_fast_if_redis_accepts_connections_but_no_writes() {
+    let server = RedisServer::start();
+    let history = history(&server);
+    wait_for_redis(&history).await;
+    let () = server.run("CLIENT PAUSE 60000 WRITE").await;
+    for _ in 0..2 {
+        assert!(history.mark_done(JobId::fresh(), b"delivered", TIMEOUT).await.is_err());
+    }
+    assert!(fails_without_waiting(&history));
 }
 
 #[tokio::test]
