@@ -73,7 +73,8 @@ async fn a_limit_is_learned_from_refusals_that_name_none() -> anyhow::Result<()>
         ..RawHiddenLimit::default()
     };
     let cluster = start(RawProvider { hidden_limits: vec![limit], ..provider("hiding") }).await?;
-    submit_all(&cluster.api(0)?, letters("ann", 400), drop).await?;
+    // A stall can spoil the first trial of a lower rate. The mail must last until the next, about a minute later.
+    submit_all(&cluster.api(0)?, letters("ann", 2000), drop).await?;
     let cut = listed_cut(&cluster).await?;
     assert!(
         cut.reply.contains("system problem") && cut.messages_per_second < 10.0,
