@@ -1,7 +1,7 @@
-//! The connection to Redis. It is opened on demand and dropped after an error, and no call waits for it.
+//! The connection to Redis. It is opened on demand and dropped after an error.
 //!
-//! All handles share one connection. After an error, every call fails at once for a short time. So
-//! in an outage few calls wait for the timeout. The connection manager of redis-rs is not
+//! All handles share one connection. After an error other than a first timeout, every call fails at once
+//! for a short time. So in an outage few calls wait for the timeout. The connection manager of redis-rs is not
 //! used, because it keeps a connection with errors other than I/O (a changed password, a promoted
 //! replica) forever.
 

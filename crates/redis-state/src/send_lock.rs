@@ -32,6 +32,7 @@ impl History {
         if let Ok((true, has_ended)) = inner.link.run::<(bool, bool)>(&first).await {
             return Ok(!has_ended);
         }
+        // After a timeout, this is also the retry over a new connection.
         let mut acquire = redis::pipe();
         acquire.cmd("EVAL").arg(ACQUIRE).arg(keys.len()).arg(&keys);
         acquire.arg(&inner.process).arg(milliseconds(ttl));

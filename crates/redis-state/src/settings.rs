@@ -13,7 +13,7 @@ pub struct Settings {
     pub deadline: Duration,
     /// The timeout for connecting.
     pub connect_timeout: Duration,
-    /// How long calls fail fast after a Redis failure, before the next one reconnects.
+    /// How long calls fail fast after a Redis failure other than a first timeout, before the next one reconnects.
     pub pause: Duration,
 }
 

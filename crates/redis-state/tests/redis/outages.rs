@@ -70,8 +70,11 @@ async fn a_frozen_redis_delays_one_call_and_one_reconnect() {
 #[tokio::test]
 async fn completion_records_are_written_right_after_a_stall() {
     let server = RedisServer::start();
-    let other_worker = history(&server);
-    let history = history(&server);
+    // A busy machine must not cause a second timeout.
+    let deadline = Duration::from_secs(3);
+    let settings = Settings { deadline, connect_timeout: deadline, ..Settings::default() };
+    let other_worker = History::connect(&server.url(), settings.clone()).unwrap();
+    let history = History::connect(&server.url(), settings).unwrap();
     wait_for_redis(&history).await;
     server.freeze();
     let (first, second) = tokio::join!(history.done(JobId::fresh()), history.done(JobId::fresh()));
