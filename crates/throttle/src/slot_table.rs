@@ -39,8 +39,8 @@ pub(crate) struct SlotTable {
     /// Decides which flow gets the next free slot.
     turns: RoundRobin,
     preemption: Preemption,
-    /// The recent maximum number of slots, and when it was reached.
-    peak: (usize, Instant),
+    /// When each slot that no new one has replaced was released, the latest last.
+    released_at: Vec<Instant>,
 }
 
 /// The state of another worker's preemption request.
@@ -87,7 +87,7 @@ impl SlotTable {
             next_slot_waiter: 0,
             turns: RoundRobin::default(),
             preemption: Preemption::None,
-            peak: (0, Instant::now()),
+            released_at: Vec::new(),
         }
     }
 
@@ -109,9 +109,7 @@ impl SlotTable {
             is_vacated: false,
         };
         self.slots.insert(id, entry);
-        if self.slots.len() >= self.peak.0 {
-            self.peak = (self.slots.len(), at);
-        }
+        self.released_at.pop();
     }
 
     /// Records a renewal, unless the slot was released in the meantime.
@@ -139,7 +137,9 @@ impl SlotTable {
         if self.aside.remove(id) {
             return;
         }
-        self.slots.remove(&id);
+        if self.slots.remove(&id).is_some() {
+            self.released_at.push(Instant::now());
+        }
         self.stop_yielding(id);
         if self.is_for_other_worker(id) {
             self.preemption = Preemption::None;
@@ -175,11 +175,8 @@ impl SlotTable {
 
     /// Whether this worker had more slots within the last `time` than it has now. A new slot then
     /// replaces a released one.
-    pub(crate) fn released_recently(&mut self, time: Duration) -> bool {
-        if self.peak.1.elapsed() > time {
-            self.peak = (self.slots.len(), Instant::now());
-        }
-        self.slots.len() < self.peak.0
+    pub(crate) fn released_recently(&self, time: Duration) -> bool {
+        self.released_at.last().is_some_and(|at| at.elapsed() <= time)
     }
 
     /// Sets or clears another worker's preemption request. Each request preempts one slot.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use throttle::{Mode, Reason};
+use throttle::{Limits, Mode, Reason};
 use tokio::time::Instant;
 
 use crate::server::RedisServer;
@@ -36,6 +36,20 @@ async fn after_a_wipe_holders_keep_their_slots() {
     }
     drop(held);
     two.open_soon(&path("big"), &limits).await;
+}
+
+#[tokio::test]
+async fn after_a_wipe_an_old_connection_is_replaced_by_one_new_one() {
+    let server = RedisServer::start();
+    let worker = Worker::join(&server, "one").await;
+    let limits = Limits::new(None, 2);
+    let old = worker.open(&path("big"), &limits).await.unwrap();
+    tokio::time::sleep(SLOT_TTL).await;
+    server.run::<()>("FLUSHALL").await;
+    drop(old);
+    let _new = worker.open(&path("big"), &limits).await.unwrap();
+    let wait = worker.open(&path("big"), &limits).await.unwrap_err();
+    assert_eq!(wait.reason, Reason::ConnectionsInUse);
 }
 
 #[tokio::test]
